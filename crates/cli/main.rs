@@ -31,6 +31,7 @@ mod logging;
 mod postgres;
 #[cfg(test)]
 mod references;
+mod schedule;
 mod stderr;
 mod svg;
 mod test_cluster;
@@ -134,7 +135,7 @@ enum Command {
     Doctor,
     /// List locks
     Locks(LocksArgs),
-    /// List jobs that run with --once, the failed ones first
+    /// List jobs, the failed and late ones first
     Jobs(JobsArgs),
     /// Show the holder of a lock, its queue and its previous holder
     Who(WhoArgs),
@@ -296,9 +297,13 @@ fn usage(error: &clap::Error) -> Exit {
     let subcommand = std::env::args_os().skip(1).find(|word| program.find_subcommand(word).is_some());
     match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => Exit::OK,
-        _ if subcommand.is_some_and(|name| name == "lock" || name == "elect" || name == "shards") => {
+        _ if subcommand.as_ref().is_some_and(|name| name == "lock") => {
+            if let Some(hint) = locked::names::hint(&std::env::args_os().collect::<Vec<_>>()) {
+                say!("palisade: {hint}");
+            }
             Exit::FAILED
         }
+        _ if subcommand.is_some_and(|name| name == "elect" || name == "shards") => Exit::FAILED,
         _ => Exit::USAGE,
     }
 }

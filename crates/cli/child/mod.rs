@@ -101,6 +101,8 @@ pub(crate) struct Ended {
     pub(crate) has_failed_to_execute: bool,
     /// The command has ended by itself, but some of its processes had to be stopped.
     pub(crate) has_stopped_unfinished: bool,
+    /// Why Palisade itself has made the run fail. The cluster stores it, so it is a fixed text, which can't contain a secret.
+    pub(crate) reason: Option<&'static str>,
 }
 
 impl Ended {
@@ -112,7 +114,12 @@ impl Ended {
             interrupted: false,
             has_failed_to_execute: false,
             has_stopped_unfinished: false,
+            reason: None,
         }
+    }
+
+    pub(crate) fn because(self, reason: &'static str) -> Self {
+        Self { reason: Some(reason), ..self }
     }
 
     /// Returns whether all processes have ended while the lock was held.

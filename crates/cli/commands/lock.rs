@@ -14,13 +14,13 @@ use crate::bucket::Address;
 use crate::child::Kind;
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::locked::{self, EXIT_CODES, LockPlan, RunLockedArgs, once_key};
+use crate::locked::{self, EXIT_CODES, LockPlan, OnceArgs, RunLockedArgs, names};
 
 /// Arguments of `palisade lock`.
 #[derive(Debug, Args)]
 #[command(
-    override_usage = "palisade lock [OPTIONS] NAME COMMAND [ARGUMENT]...
-       palisade lock [OPTIONS] NAME... -- COMMAND [ARGUMENT]...
+    override_usage = "palisade lock [OPTIONS] NAME... -- COMMAND [ARGUMENT]...
+       palisade lock [OPTIONS] NAME COMMAND [ARGUMENT]...
        palisade lock [OPTIONS] NAME -c TEXT
        palisade lock [OPTIONS] NAME",
     after_help = EXIT_CODES,
@@ -53,15 +53,8 @@ pub(crate) struct LockArgs {
         help_heading = "Command"
     )]
     pub(crate) checkpoint: bool,
-    /// Skip the command if it has already succeeded with this key, for example today's date (up to 100 bytes)
-    #[arg(
-        long,
-        value_name = "KEY",
-        value_parser = once_key,
-        conflicts_with_all = ["checkpoint", "fence_command"],
-        requires = "job"
-    )]
-    once: Option<String>,
+    #[command(flatten)]
+    once: OnceArgs,
     /// Let the command write to $PALISADE_OUTPUT, which becomes current if it succeeds; see palisade bucket --help
     #[arg(
         long,
@@ -103,7 +96,7 @@ The command gets its own process group, the terminal, and the signals sent to pa
 ends, each of its processes gets SIGTERM and, after --kill-after, SIGKILL. Only the token stops writes that are already on their way.
 
 When the command ends, its remaining processes get --kill-after to finish, and are then named and stopped. Daemons that \
-have called setsid keep running, without the lock, except with --publish or after a failure with --once.
+have called setsid keep running, without the lock, except with --publish or after a failure with --schedule or --once.
 
 Environment of the command:
   PALISADE_LOCK             name of the lock
@@ -119,7 +112,7 @@ Environment of the command:
   PALISADE_PREVIOUS_ENDED   how its hold ended: released, expired, ...
   PALISADE_CHECKPOINT_FILE  --checkpoint: read it, and write the new one here
   PALISADE_PROGRESS_FILE    see --progress-timeout
-  PALISADE_IDEMPOTENCY_KEY  --once: NAME:KEY, the same in a repeated job
+  PALISADE_IDEMPOTENCY_KEY  --schedule, --once: NAME:KEY, also in a repetition
   PALISADE_FENCE_CLIENT     see --fence-command; empty if unknown
   PALISADE_POSTGRES_HOLD    --fence postgres: palisade.hold, also in PGOPTIONS
   PALISADE_OUTPUT           --publish: s3:// path that this run writes to
@@ -149,7 +142,9 @@ pub(crate) fn without_separator(lock: clap::Command) -> clap::Command {
 /// [`crate::child::spawn`]).
 pub(crate) async fn run(globals: &Globals, arguments: &LockArgs) -> Result<Exit, Failure> {
     let usage = |error: anyhow::Error| Failure::new(Exit::USAGE, error);
+    names::check(&arguments.names, &arguments.command).map_err(usage)?;
     check_locks(arguments).map_err(usage)?;
+    let once = arguments.once.prepare(&arguments.metadata).map_err(usage)?;
     let parts = arguments.names.iter().map(|text| {
         let name = LockName::new(text).map_err(|error| usage(error.into()))?;
         let mut part = Part::new(name.clone());
@@ -175,10 +170,10 @@ pub(crate) async fn run(globals: &Globals, arguments: &LockArgs) -> Result<Exit,
         semaphore: arguments.capacity.is_some_and(|slots| slots > 1),
         metadata: &arguments.metadata,
         checkpoint: arguments.checkpoint,
-        once: arguments.once.as_deref(),
+        once: once.as_ref(),
         command: &command,
         publish: arguments.publish.as_ref(),
-        kind: if arguments.once.is_some() { Kind::Repeated } else { Kind::Job },
+        kind: if once.is_some() { Kind::Repeated } else { Kind::Job },
         grant_verb: "acquired",
         restart: false,
         is_silent: !is_watched && !command.is_empty(),
@@ -189,14 +184,20 @@ pub(crate) async fn run(globals: &Globals, arguments: &LockArgs) -> Result<Exit,
 /// Fails if an option doesn't work with these locks.
 fn check_locks(arguments: &LockArgs) -> anyhow::Result<()> {
     let count = arguments.names.len();
-    ensure!(!arguments.checkpoint || count == 1, "--checkpoint works with one lock, but {count} are named");
+    ensure!(
+        !arguments.checkpoint || count == 1,
+        "--checkpoint works with one lock, but {count} are named{}",
+        names::advice(&arguments.names)
+    );
     let is_single = count == 1 && !arguments.shared && arguments.capacity.is_none_or(|slots| slots == 1);
-    for (option, is_given) in [
-        ("--once", arguments.once.is_some()),
-        ("--fence-command", arguments.run.fence_command.is_some()),
-        ("--publish", arguments.publish.is_some()),
-    ] {
-        ensure!(is_single || !is_given, "{option} works only with one exclusive lock that has one slot");
+    let fence_command = arguments.run.fence_command.as_ref().map(|_| "--fence-command");
+    let publish = arguments.publish.as_ref().map(|_| "--publish");
+    if let Some(option) = arguments.once.option().or(fence_command).or(publish) {
+        ensure!(
+            is_single,
+            "{option} works only with one exclusive lock that has one slot{}",
+            names::advice(&arguments.names)
+        );
     }
     Ok(())
 }

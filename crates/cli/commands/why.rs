@@ -61,6 +61,7 @@ async fn explain_lock(
     let job = runs::of_lock(client, name, lock).await?;
     let mut why = sentences(lock);
     why.extend(runs::sentence(&job));
+    why.extend(runs::schedule_sentence(&job));
     why.extend(group.map(Group::sentences).unwrap_or_default());
     let (title, mut details) = match runs::lines(&job) {
         lines if lines.is_empty() => ("Last holds:", hold_lines(&history, lock)),

@@ -1,10 +1,11 @@
-//! Describes the runs of a job that uses `--once`, for `palisade who`, `why` and `history`.
+//! Describes the runs of a job that uses `--schedule` or `--once`, for `palisade jobs`, `who`, `why` and `history`.
 
 use std::time::Duration;
 
 use palisade_client::{CallError, Client};
 use palisade_core::ids::{LockName, WallTime};
 use palisade_core::runs::CUT_SHORT;
+use palisade_host::{Clock, SystemClock};
 use palisade_proto::convert::common::wall_time;
 use palisade_proto::v1::{self, run::Outcome};
 
@@ -62,6 +63,35 @@ pub(crate) fn outcome(run: &v1::Run) -> String {
         Outcome::Lost => "lost the lock".to_owned(),
         Outcome::Unspecified => "ended".to_owned(),
     }
+}
+
+pub(crate) fn is_success(run: &v1::Run) -> bool {
+    run.outcome() == Outcome::Done && run.detail != CUT_SHORT
+}
+
+/// Returns when the next run is due, such as `in 3h 05m` or `12m 00s ago`.
+pub(crate) fn due(schedule: &v1::JobSchedule) -> String {
+    match schedule.due_at_us.checked_sub(SystemClock.wall_micros()) {
+        Some(left) => format!("in {}", span(Duration::from_micros(left))),
+        None => format!("{} ago", view::ago(schedule.due_at_us)),
+    }
+}
+
+/// Returns a sentence about the next run, or `None` without a schedule.
+pub(crate) fn schedule_sentence(list: &v1::ListRunsResponse) -> Option<String> {
+    let job = list.job.as_ref()?;
+    let schedule = job.schedule.as_ref()?;
+    let when = format!("{} ({})", wall_time(WallTime(schedule.due_at_us)), due(schedule));
+    let plan = format!("Its schedule is {:?} in {}", schedule.expression, shown(&schedule.zone));
+    Some(match (job.late, job.running.is_some()) {
+        (true, true) => {
+            format!("The job is late: the run for {when} can't begin until the current one ends. {plan}.")
+        }
+        (true, false) => {
+            format!("The job is late: no run has begun for {when}. {plan}; check its scheduler.")
+        }
+        (false, _) => format!("The next run of the job is due at {when}. {plan}."),
+    })
 }
 
 /// Returns a sentence about the latest key, or `None` if the lock belongs to no job.

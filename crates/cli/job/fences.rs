@@ -7,6 +7,7 @@ use palisade_client::{CallError, Client};
 
 use crate::bucket::{Address, BucketError, Destination, Publication};
 use crate::child::Kind;
+use crate::exit::Exit;
 use crate::postgres::{DatabaseError, FenceArg, Fencing, HeldSlot, cluster_id};
 
 /// The resources in which this process claims for its jobs.
@@ -96,6 +97,30 @@ impl Fences {
         };
         database.finish(client).await;
         result
+    }
+}
+
+impl FenceError {
+    /// Returns the kind of the error, without the names and addresses in its text.
+    pub(crate) fn reason(&self) -> &'static str {
+        match self {
+            Self::Cluster(_) => "could not read the cluster's ID",
+            Self::Database(error) if error.is_unprotected() => "no table is protected by this lock",
+            Self::Database(error) if error.state == "PF412" => "the database has a newer token",
+            Self::Database(error) => match error.exit {
+                Exit::DENIED => "the database has refused the login, or a right is missing",
+                Exit::NOT_FOUND => "the database or its fence is missing",
+                Exit::UNAVAILABLE => "the database is unreachable or busy",
+                _ => "could not claim in the database",
+            },
+            Self::Bucket(error) if error.is_rejection() => "the bucket has a newer token",
+            Self::Bucket(error) => match error.exit {
+                Exit::DENIED => "the bucket has refused the keys, or there are none",
+                Exit::NOT_FOUND => "the bucket is missing",
+                Exit::UNAVAILABLE => "the bucket is unreachable or busy",
+                _ => "could not claim in the bucket",
+            },
+        }
     }
 }
 

@@ -6,8 +6,10 @@
 
 mod acquiring;
 mod fencing;
+pub(crate) mod names;
 mod nested;
 mod once;
+mod once_options;
 mod options;
 mod publishing;
 mod saving;
@@ -35,7 +37,7 @@ use crate::failure::Failure;
 use crate::job::Fences;
 use crate::output::span;
 
-pub(crate) use self::once::once_key;
+pub(crate) use self::once_options::{Once, OnceArgs};
 pub(crate) use self::options::{EXIT_CODES, RunLockedArgs};
 
 /// Maximum time for releasing the locks and closing the session after a signal or a lost lock. Without this limit, an unreachable
@@ -62,7 +64,7 @@ pub(crate) struct LockPlan<'a> {
     /// If set, the command gets the checkpoint, and can save a new one.
     pub(crate) checkpoint: bool,
     /// If set, the command is skipped if it has already succeeded with this key.
-    pub(crate) once: Option<&'a str>,
+    pub(crate) once: Option<&'a Once>,
     /// If set, the command writes a new run there, which becomes the current one if it succeeds.
     pub(crate) publish: Option<&'a Address>,
     /// The command and its arguments. If empty, the locks are held until a signal.
@@ -192,7 +194,7 @@ async fn run_once(
 async fn perform(work: &Work<'_>, signals: &mut Signals) -> Result<Ended, Failure> {
     let running = Box::pin(async {
         match (work.plan.once, &work.options.fence_command) {
-            (Some(key), _) => once::run(work, key, signals).await,
+            (Some(job), _) => once::run(work, job, signals).await,
             (None, Some(script)) => fencing::run(work, script, signals).await,
             (None, None) => work.run(signals).await,
         }

@@ -1,15 +1,20 @@
-//! `--once KEY`: skips the command if it has already succeeded with this key (docs/use/cron.md).
+//! `--schedule` and `--once`: skips the command if it has already succeeded with its key (docs/use/cron.md).
 
 use std::time::Duration;
 
 use palisade_client::{AcquireError, HoldError, LockGuard, OnceRecord, RecordError};
-use palisade_core::runs::{CUT_SHORT, Label};
+use palisade_core::command::ClusterVersion;
+use palisade_core::job_details::JobOptions;
+use palisade_core::recurring::can_recur;
+use palisade_core::runs::CUT_SHORT;
 use tokio::time::timeout;
 
-use super::LockPlan;
+use super::once_options::DETAIL_BYTES_MAX;
 use super::saving::persist;
 use super::work::{Work, not_started};
+use super::{LockPlan, Once};
 use crate::child::{Ended, Signals};
+use crate::display::runs;
 use crate::exit::Exit;
 use crate::failure::Failure;
 
@@ -18,23 +23,13 @@ const REPORT_MAX: Duration = Duration::from_secs(1);
 /// Time between two attempts to acquire the lock again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Checks the value of `--once`.
-pub(crate) fn once_key(text: &str) -> Result<String, String> {
-    OnceRecord::check_key(text).map(|()| text.to_owned())
-}
-
-pub(super) async fn run(work: &Work<'_>, key: &str, signals: &mut Signals) -> Result<Ended, Failure> {
-    let name = &work.plan.display_names;
-    let record = match OnceRecord::open(work.guard()).await {
+pub(super) async fn run(work: &Work<'_>, once: &Once, signals: &mut Signals) -> Result<Ended, Failure> {
+    let (name, key) = (&work.plan.display_names, &once.key);
+    let record = match open(work, once).await {
         Ok(record) => record,
-        Err(RecordError::OtherCheckpoint(_)) => {
-            let error = format!("the checkpoint of {name} doesn't come from --once; use another lock");
-            report(work, "the lock has another checkpoint").await;
-            return Ok(not_started(error));
-        }
-        Err(error) => {
-            report(work, "could not create its checkpoint").await;
-            return Ok(not_started(format_args!("--once needs a checkpoint: {error}")));
+        Err(ended) => {
+            report_failure(work, &ended).await;
+            return Ok(ended);
         }
     };
     if record.contains(key) {
@@ -45,45 +40,104 @@ pub(super) async fn run(work: &Work<'_>, key: &str, signals: &mut Signals) -> Re
     }
     let mut ended = work.run(signals).await?;
     report_failure(work, &ended).await;
-    if !ended.is_within_hold() || ended.exit != Exit::OK {
-        return Ok(ended);
-    }
-    if ended.has_stopped_unfinished && !ended.interrupted {
-        say!(
-            "palisade: the run of {name} for {key:?} is cut short; it counts as no success, but isn't repeated"
-        );
-    }
-    // A job that cleans up after a signal often exits with 0.
-    if ended.interrupted {
-        ended.fail(format_args!("{name} was interrupted, so its run for {key:?} doesn't count as done"));
-    } else if let Err(error) =
-        persist(add(work, record, key, ended.has_stopped_unfinished), &mut ended, signals).await
-    {
-        ended.fail(format_args!(
-            "could not record that {name} has run for {key:?}, so it may run again: {error}"
-        ));
+    if ended.is_within_hold() && ended.exit == Exit::OK {
+        finish(work, once, record, &mut ended, signals).await;
     }
     Ok(ended)
 }
 
-/// Returns the metadata of the hold. With `--once`, it has the label from which the cluster learns the key.
-pub(super) fn metadata(plan: &LockPlan<'_>, detail: &str) -> String {
-    plan.once.map_or_else(|| plan.metadata.to_owned(), |key| Label { key, detail }.append_to(plan.metadata))
+/// Returns the record of the job. The error says why the command doesn't start.
+async fn open(work: &Work<'_>, once: &Once) -> Result<OnceRecord, Ended> {
+    if once.options != JobOptions::default()
+        && let Err(cause) = check_version(work).await
+    {
+        if once.options.keeps_keys {
+            let ended = not_started(format_args!("--keep-keys would have no effect, because {cause}"));
+            return Err(ended.because("--keep-keys needs cluster version 6"));
+        }
+        say!("palisade: warning: a missing run may not be noticed, because {cause}");
+    }
+    OnceRecord::open(work.guard()).await.map_err(|error| match error {
+        RecordError::OtherCheckpoint(name) => {
+            not_started(format_args!("the checkpoint of {name} doesn't come from --once; use another lock"))
+                .because("the lock has another checkpoint")
+        }
+        error => not_started(format_args!("--once needs a checkpoint: {error}"))
+            .because("could not create its checkpoint"),
+    })
 }
 
-/// Adds the reason of a failure to the label, for `palisade why`. Without it, the run still shows as failed.
+/// Fails unless the cluster stores the options of jobs.
+async fn check_version(work: &Work<'_>) -> Result<(), String> {
+    let status = work.client.status(true).await;
+    let version = status.map_err(|error| format!("the cluster version is unknown: {error}"))?.cluster_version;
+    let needed = u32::from(ClusterVersion::HAS_JOB_DETAILS.0);
+    if version < needed {
+        return Err(format!(
+            "the cluster version is {version}, but must be {needed}; run `palisade admin upgrade`"
+        ));
+    }
+    Ok(())
+}
+
+/// Records a run whose command has exited with 0.
+async fn finish(work: &Work<'_>, once: &Once, record: OnceRecord, ended: &mut Ended, signals: &mut Signals) {
+    let (name, key) = (&work.plan.display_names, &once.key);
+    // A job that cleans up after a signal often exits with 0.
+    if ended.interrupted {
+        return ended
+            .fail(format_args!("{name} was interrupted, so its run for {key:?} doesn't count as done"));
+    }
+    if ended.has_stopped_unfinished {
+        say!(
+            "palisade: the run of {name} for {key:?} is cut short; it counts as no success, but isn't repeated"
+        );
+    }
+    if let Err(error) = persist(add(work, record, key, ended.has_stopped_unfinished), ended, signals).await {
+        ended.fail(format_args!(
+            "could not record that {name} has run for {key:?}, so it may run again: {error}"
+        ));
+        report(work, "the command has succeeded, but its key could not be recorded").await;
+    } else if !work.globals.quiet && can_recur(key) && !keeps_keys(work, once).await {
+        say!(
+            "palisade: the key {key:?} looks as if it can recur, so {name} forgets it 15 min after 32 newer keys; --keep-keys keeps such keys"
+        );
+    }
+}
+
+/// Returns false if the cluster doesn't say it in time.
+async fn keeps_keys(work: &Work<'_>, once: &Once) -> bool {
+    if once.options.keeps_keys {
+        return true;
+    }
+    let list = timeout(REPORT_MAX, runs::read(work.client, work.guard().lock(), 1, 0)).await;
+    matches!(list, Ok(Ok(list)) if list.job.as_ref().is_some_and(|job| job.keeps_keys))
+}
+
+/// Returns the metadata of the hold.
+pub(super) fn metadata(plan: &LockPlan<'_>, detail: &str) -> String {
+    plan.once.map_or_else(|| plan.metadata.to_owned(), |once| once.metadata(plan.metadata, detail))
+}
+
+/// Adds the reason of a failure to the label, for `palisade jobs`. Without it, the run still shows as failed.
 async fn report_failure(work: &Work<'_>, ended: &Ended) {
-    let detail = match ended.exit {
-        Exit::LOST => "its lease or time limit had ended".to_owned(),
+    let detail = match (ended.exit, ended.reason) {
+        (Exit::LOST, None) => "its lease or time limit had ended".to_owned(),
         _ if ended.interrupted => "interrupted".to_owned(),
-        Exit::OK if ended.has_stopped_unfinished => CUT_SHORT.to_owned(),
-        Exit::OK => return,
-        exit => format!("exit code {}", exit.code()),
+        (_, Some(reason)) => reason.to_owned(),
+        (exit, _) if ended.has_failed_to_execute => {
+            format!("could not execute the command, exit code {}", exit.code())
+        }
+        (Exit::OK, _) if ended.has_stopped_unfinished => CUT_SHORT.to_owned(),
+        (Exit::OK, _) => return,
+        (exit, _) => format!("exit code {}", exit.code()),
     };
     report(work, &detail).await;
 }
 
 async fn report(work: &Work<'_>, detail: &str) {
+    // The nodes would ignore a label with a longer detail.
+    let detail = detail.get(..DETAIL_BYTES_MAX).unwrap_or(detail);
     let _ = timeout(REPORT_MAX, work.guard().set_metadata(&metadata(work.plan, detail))).await;
 }
 

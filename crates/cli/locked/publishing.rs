@@ -20,6 +20,9 @@ pub(super) async fn finish(
 ) -> bool {
     let output = publication.output();
     let outcome = publish(publication, ended, signals).await;
+    if ended.exit == Exit::OK {
+        ended.reason = reason(&outcome);
+    }
     let empty = format!("the command wrote nothing to $PALISADE_OUTPUT ({output}), so nothing is published");
     match &outcome {
         Ok(Outcome::Current(Content::Folder)) if work.globals.quiet || work.plan.is_silent => {}
@@ -41,6 +44,18 @@ pub(super) async fn finish(
         )),
     }
     matches!(outcome, Ok(Outcome::Current(_)))
+}
+
+/// Returns why a run fails whose command has succeeded.
+fn reason(outcome: &anyhow::Result<Outcome>) -> Option<&'static str> {
+    match outcome {
+        Ok(Outcome::Current(_)) => None,
+        Ok(Outcome::Empty) => Some("the command wrote nothing to $PALISADE_OUTPUT"),
+        // Advice follows a semicolon.
+        Ok(Outcome::Flawed(reason)) => reason.split(';').next(),
+        Ok(Outcome::Rejected(_)) => Some("the bucket has a newer token"),
+        Err(_) => Some("could not publish in the bucket"),
+    }
 }
 
 async fn publish(

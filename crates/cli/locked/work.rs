@@ -50,7 +50,9 @@ impl Work<'_> {
         };
         let (environment, files) = match self.environment().await {
             Ok(prepared) => prepared,
-            Err(error) => return Ok(not_started(error)),
+            Err(error) => {
+                return Ok(not_started(error).because("could not prepare the command's variables and files"));
+            }
         };
         let program = Program {
             lock: &self.plan.display_names,
@@ -73,7 +75,7 @@ impl Work<'_> {
         };
         let running = match job::start(&program, environment, &claims, &files, adjust).await {
             Ok(running) => running,
-            Err(error) => return Ok(not_started(error)),
+            Err(error) => return Ok(not_started(error).because("could not start a process for the command")),
         };
         if let Some(error) =
             running.exposed.file_error().filter(|_| !self.plan.is_silent && !self.globals.quiet)
@@ -127,7 +129,9 @@ impl Work<'_> {
             ending = signals.next_ending() => {
                 Err(Ended { interrupted: true, ..Ended::with(Exit::signalled(ending.as_raw())) })
             }
-            claimed = Box::pin(self.fences.claim(self.client, &held, Unprotected::Fail)) => claimed.map_err(not_started),
+            claimed = Box::pin(self.fences.claim(self.client, &held, Unprotected::Fail)) => {
+                claimed.map_err(|error| not_started(&error).because(error.reason()))
+            }
         }
     }
 
@@ -195,7 +199,7 @@ impl Work<'_> {
             .checkpoint
             .then(|| self.guard().previous().map_or(&[][..], |previous| previous.checkpoint.as_bytes()));
         let files = CommandFiles::new(checkpoint, self.options.progress_timeout.is_some())?;
-        let key = self.plan.once.map(|key| OnceRecord::idempotency_key(self.guard().lock(), key));
+        let key = self.plan.once.map(|once| OnceRecord::idempotency_key(self.guard().lock(), &once.key));
         environment.optional.extend(key.map(|key| ("PALISADE_IDEMPOTENCY_KEY", key.into())));
         Ok((environment, files))
     }

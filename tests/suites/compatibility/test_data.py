@@ -6,7 +6,7 @@ import subprocess
 import pytest
 import stored
 import stored_bucket
-from cluster import PROGRAM, REPOSITORY
+from cluster import PROGRAM, REPOSITORY, wait_until
 from releases import FORMATS, PROMISES, RELEASES, assert_kept, git, recorded
 
 each_release = pytest.mark.parametrize("release", RELEASES)
@@ -27,6 +27,22 @@ def test_killed_nodes_continue_years_later(release, tmp_path):
     # The command `faketime` would start the node as its child, which a kill leaves running.
     library = subprocess.check_output(["faketime", "-m", "now", "printenv", "LD_PRELOAD"], text=True).strip()
     stored.check_nodes(PROGRAM, tmp_path, ["env", f"LD_PRELOAD={library}", "FAKETIME=+10y", "FAKETIME_DONT_FAKE_MONOTONIC=1"])
+
+
+def test_options_of_a_job_wait_for_cluster_version_6(tmp_path):
+    def start(*options):
+        command = [PROGRAM, "--quiet", "lock", "scheduled", *options, "--", "echo", "ran"]
+        result = subprocess.run(command, env=cluster.environment, capture_output=True, text=True, timeout=60)
+        return result.returncode, result.stdout, "palisade admin upgrade" in result.stderr
+
+    stored.unpack(FORMATS / "1e0699e/segments.tar.xz", tmp_path)
+    with stored.StoredCluster(PROGRAM, tmp_path) as cluster:
+        assert start("--schedule", "0 0 29 2 *") == (0, "ran\n", True)
+        assert start("--once", "a.csv", "--keep-keys") == (125, "", True)
+        cluster.run("admin", "upgrade")
+        wait_until(lambda: start("--schedule", "0 0 29 2 *") == (0, "", False), "the node has the new version")
+        job = cluster.call("list_runs", lock="scheduled")["job"]
+        assert (job["schedule"]["expression"], job["successes"]) == ("0 0 29 2 *", [True, False])
 
 
 @each_release

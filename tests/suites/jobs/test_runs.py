@@ -6,23 +6,11 @@ import re
 import signal
 
 import pytest
-from cluster import REPOSITORY, Cluster, freeze, wait_until
-
-PAGE = (REPOSITORY / "docs/use/cron.md").read_text()
+from cluster import Cluster, freeze, wait_until
 
 
 def once(shell, name, key, script):
     return shell.run("palisade", "-q", "lock", f"{shell.lock}/{name}", "--once", key, "-c", script)
-
-
-@pytest.mark.parametrize("zone", ["EET-2EEST,M3.5.0/3,M10.5.0/4", "AZT-4AZST,M3.5.0/2,M10.5.0/3"])
-def test_crontab_line_runs_daily_when_the_clocks_change(shell, zone):
-    minute, hour, line = re.search(r"^(\d+) (\d+) \* \* \* (.*) -- ", PAGE, re.MULTILINE).groups()
-    line = line.replace("\\%", "%").replace("nightly", shell.lock)
-    for day in ("03-27", "03-28", "03-29", "10-30", "10-31", "11-01"):
-        clock = f'date() {{ command date -d @$(command date -d "2027-{day} {hour}:{minute}" +%s) "$@"; }}'
-        assert shell.run("sh", "-ec", f"{clock}; {line} -- echo ran; {line} -- echo again", TZ=zone) == 0
-        assert shell.read("stdout") == "ran\n", day
 
 
 def test_repeated_backfill_runs_each_key_once(shell):
@@ -86,8 +74,8 @@ def test_failed_jobs_come_first_until_they_are_deleted(shell):
     rest = shell.cluster.call("list_jobs", search=shell.lock, cursor=first["next"])
     assert ([job["lock"][-1] for job in rest["jobs"]], rest["next"]) == (["a", "c"], "")
 
-    delete = re.search(r"^palisade lock nightly --checkpoint.*", PAGE, re.MULTILINE)[0]
-    assert shell.run("sh", "-c", delete.replace("nightly", f"{shell.lock}/b")) == 0
+    # The manual of 0.2.0 deletes a job in this way.
+    assert shell.run("palisade", "lock", f"{shell.lock}/b", "--checkpoint", "-c", ': > "$PALISADE_CHECKPOINT_FILE"') == 0
     assert shell.cluster.call("list_jobs", search=shell.lock)["jobs"] == rest["jobs"]
 
 

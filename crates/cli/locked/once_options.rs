@@ -1,0 +1,145 @@
+//! The options of `palisade lock` that give a run its key.
+
+use std::time::Duration;
+
+use anyhow::{anyhow, ensure};
+use clap::{ArgGroup, Args};
+use jiff::Timestamp;
+use palisade_client::OnceRecord;
+use palisade_core::job_details::JobOptions;
+use palisade_core::limits::PAYLOAD_BYTES_MAX;
+use palisade_core::runs::Label;
+use palisade_host::{Clock, SystemClock};
+
+use crate::args::duration;
+use crate::schedule::CronSchedule;
+
+/// The size of the longest detail of a label.
+pub(super) const DETAIL_BYTES_MAX: usize = 100;
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("key").conflicts_with_all(["checkpoint", "fence_command"]).requires("job"))]
+pub(crate) struct OnceArgs {
+    /// Run the command once for each time of this cron expression, and report a missing run; your scheduler still starts it
+    ///
+    /// Give five fields, such as '30 4 * * 1-5', or @daily and the like. The time zone is that of TZ or of the machine, unless
+    /// the expression names one: 'CRON_TZ=Europe/Berlin 30 4 * * *'.
+    #[arg(long, value_name = "CRON", group = "key", value_parser = CronSchedule::parse)]
+    schedule: Option<CronSchedule>,
+    /// With --schedule, the job is late if no run has begun this long after its time
+    #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "10m", requires = "schedule", conflicts_with = "once", hide_short_help = true)]
+    grace: Duration,
+    /// Skip the command if it has already succeeded with this key, for example a file name (up to 100 bytes)
+    #[arg(long, value_name = "KEY", group = "key", value_parser = key)]
+    once: Option<String>,
+    /// From now on, let this job also keep keys without a year, such as orders-17.csv [default: forget them, because they can recur]
+    #[arg(long, requires = "key", hide_short_help = true)]
+    keep_keys: bool,
+}
+
+/// The key of a run, and what it tells the cluster about its job.
+pub(crate) struct Once {
+    pub(super) key: String,
+    pub(super) options: JobOptions,
+}
+
+impl OnceArgs {
+    /// Returns the name of the option that gives the key.
+    pub(crate) fn option(&self) -> Option<&'static str> {
+        self.schedule.as_ref().map(|_| "--schedule").or(self.once.as_ref().map(|_| "--once"))
+    }
+
+    /// Call this before the wait for the lock, because the time of the start decides the key.
+    pub(crate) fn prepare(&self, metadata: &str) -> anyhow::Result<Option<Once>> {
+        let mut options = JobOptions::default();
+        options.keeps_keys = self.keep_keys;
+        let key = match (&self.schedule, &self.once) {
+            (Some(schedule), _) => {
+                let now = Timestamp::from_second((SystemClock.wall_micros() / 1_000_000).try_into()?)?;
+                let ticks = schedule.ticks_at(now).map_err(|error| anyhow!(error))?;
+                options.schedule = Some(schedule.for_cluster(ticks, self.grace));
+                ticks.key()
+            }
+            (None, Some(key)) => key.clone(),
+            (None, None) => return Ok(None),
+        };
+        if has_placeholder(&key) {
+            say!(
+                "palisade: warning: the key {key:?} seems to have a placeholder that no shell has replaced; if it never changes, the job runs only once, so use --schedule"
+            );
+        }
+        let once = Once { key, options };
+        once.check_room(metadata)?;
+        Ok(Some(once))
+    }
+}
+
+impl Once {
+    /// Returns the metadata of the hold, from which the cluster learns the key, the options, and why the run has failed.
+    pub(super) fn metadata(&self, own: &str, detail: &str) -> String {
+        Label { key: &self.key, detail }.append_to(&self.options.append_to(own))
+    }
+
+    fn check_room(&self, metadata: &str) -> anyhow::Result<()> {
+        let room = PAYLOAD_BYTES_MAX - self.metadata("", &"x".repeat(DETAIL_BYTES_MAX)).len();
+        if metadata.len() > room {
+            let size =
+                format!("--metadata has {} bytes, but this job leaves room for {room}", metadata.len());
+            ensure!(self.options == JobOptions::default(), size);
+            say!("palisade: warning: {size}, so the cluster may miss its result and its older keys");
+        }
+        Ok(())
+    }
+}
+
+/// Checks the value of `--once`.
+fn key(text: &str) -> Result<String, String> {
+    OnceRecord::check_key(text)?;
+    if calls_date(text) {
+        return Err("no shell has run `date`, so the key would never change, and the job would run only once; use --schedule with the job's cron expression".to_owned());
+    }
+    Ok(text.to_owned())
+}
+
+/// Returns whether a key has `$(date …)` or `` `date …` `` as text.
+fn calls_date(key: &str) -> bool {
+    let is_date = |command: &str| {
+        let mut words = command.split([' ', ')']).filter(|word| !word.is_empty() && !word.contains('='));
+        words.next().is_some_and(|program| program == "date" || program.ends_with("/date"))
+    };
+    key.split("$(").skip(1).chain(key.split('`').skip(1).step_by(2)).any(is_date)
+}
+
+fn has_placeholder(key: &str) -> bool {
+    let is_variable =
+        |rest: &str| rest.starts_with(|first: char| first.is_ascii_uppercase() || "({".contains(first));
+    key.split('$').skip(1).any(is_variable) || ["`", "{{", "%F", "%Y"].iter().any(|start| key.contains(start))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_call_of_date_is_refused() {
+        for text in ["$(date +%F)", "a-$(date)", "$$( /bin/date -u +%F)", "`date +%F`", "$(TZ=UTC date +%s)"]
+        {
+            assert!(key(text).unwrap_err().contains("--schedule"), "{text}");
+        }
+        for text in [
+            "$(hostname)",
+            "$(update-id)",
+            "${DATE}",
+            "$TODAY",
+            "$(DATE)",
+            "{{ ds }}",
+            "%Y-%m-%d",
+            "`id`date",
+        ] {
+            assert!(key(text).is_ok() && has_placeholder(text), "{text}");
+        }
+        for text in ["date", "2027-01-01", "5$-coupon", "a%20b.csv", "report (date).csv"] {
+            assert!(key(text).is_ok() && !has_placeholder(text), "{text}");
+        }
+    }
+}

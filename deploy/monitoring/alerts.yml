@@ -75,6 +75,15 @@ groups:
           summary: The last run of a job has failed or was cut short, and no later one has succeeded.
           description: Run `palisade jobs`, which lists the failed ones first.
 
+      # This is the view of most nodes. So neither a change of leader nor one node with an old state or a wrong clock changes it.
+      - alert: PalisadeJobLate
+        expr: quantile by (job) (0.5, palisade_jobs_late) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: A run of a scheduled job is missing.
+          description: Run `palisade jobs`, which lists the late ones after the failed ones, and check the job's scheduler.
+
   - name: palisade-cluster
     rules:
       # This fires only if all nodes report the problem, because one isolated node also reports that it has no quorum. Counting

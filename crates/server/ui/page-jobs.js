@@ -1,10 +1,10 @@
-// Lists the jobs that must succeed once for each key, the failed ones first. The node searches and sorts them.
+// Lists the jobs that must succeed once for each key, the failed and late ones first. The node searches and sorts them.
 
 import { findAccessToken, noRightToObserve, partialView, pending } from './access.js';
 import { fromMicros, get, poll } from './api.js';
 import { address, column, h, lockAddress, lockLink, named, note, phrase, table } from './dom.js';
-import { ago, number, plural } from './format.js';
-import { result } from './runs.js';
+import { ago, duration, number, plural } from './format.js';
+import { due, isSuccess, recentResults, result, runningFor, scheduleText } from './runs.js';
 
 const ROWS_MAX = 100;
 const LOAD_EVERY_MS = 5000;
@@ -61,38 +61,66 @@ export function firstJob({ data }, text) {
   return names.includes(text) ? text : names[0];
 }
 
-function count({ jobs, total, failed }) {
-  const all = `${plural(total, 'job')}, ${number(failed)} failed`;
+function count({ jobs, total, failed, late }) {
+  const all = `${plural(total, 'job')}, ${number(failed)} failed, ${number(late ?? 0)} late`;
   return jobs.length < total ? `${jobs.length} of ${all}. Type to find others.` : all;
 }
 
 export function jobTable({ jobs, search }) {
   if (!jobs.length && search) return note('No job matches.');
-  if (!jobs.length) return note('No job has run in this cluster. Try ', h('code', 'palisade lock nightly --once today -- true'));
-  const wide = ['Key', 'Where'].map((name) => column(name, { class: 'wide' }));
-  return table('jobs', [column('Job'), column('Last run'), wide, column('Last success')], jobs.map(row));
+  if (!jobs.length) {
+    return note('No job has run in this cluster. Try ', h('code', 'palisade lock nightly --schedule @daily -- true'));
+  }
+  const wide = (name) => column(name, { class: 'wide' });
+  const columns = [column('Job'), column('Result'), wide('Last runs'), wide('Key and machine'), wide('Next run')];
+  return table('jobs', [columns, wide('Last success')], jobs.map(row));
 }
 
 const ended = (run) => ago(fromMicros(run.hold.ended_at_us));
+const took = ({ hold }) => duration(fromMicros(hold.ended_at_us - hold.granted_at_us));
 
-function row({ lock, last_run: last, last_success: success, running }) {
-  const run = last ?? running;
+function row(job) {
+  const { lock, last_success: success, schedule } = job;
+  const run = job.running ?? job.last_run;
+  const skipped = () => job.skipped > 0 && h('small', `${plural(job.skipped, 'start')} skipped since`);
+  const isBehind = success && (job.late || job.running || hasFailed(job));
+  const earlier = isBehind && h('small', { class: 'narrow' }, phrase`last success ${ended(success)}`);
   return h(
     'tr',
     { 'data-key': lock },
-    h('th', { scope: 'row' }, lockLink(lock)),
-    h('td', result(run), last && h('small', ended(last), running && ', running again')),
-    h('td', { class: 'wide' }, named(run.key)),
-    h('td', { class: 'wide' }, named(run.hold.client)),
-    h('td', success ? ended(success) : '–'),
+    h('th', { scope: 'row' }, lockLink(lock), h('div', { class: 'narrow' }, recentResults(job), skipped())),
+    h('td', status(job), earlier),
+    h('td', { class: 'wide' }, recentResults(job), skipped()),
+    h('td', { class: 'wide' }, named(run?.key ?? job.last_key), run && h('small', named(run.hold.client))),
+    h('td', { class: 'wide' }, schedule ? [due(schedule), h('small', scheduleText(schedule))] : '–'),
+    h('td', { class: 'wide' }, success ? ended(success) : '–'),
   );
 }
 
-/** Returns the items of the overview for the failed jobs in a response of `list_jobs`. */
-export function failedJobItems({ jobs, failed }) {
-  const item = ({ lock, last_run: run }) =>
-    h('li', ended(run), h('p', phrase`The job ${lockLink(lock)} for ${named(run.key)}: ${result(run)}.`));
-  const link = h('a', { href: address('jobs') }, `See all ${number(failed)} failed jobs`);
-  const more = failed > jobs.length ? [h('li', h('span', 'Now'), h('p', link))] : [];
-  return [...jobs.slice(0, failed).map(item), ...more];
+/** Returns what needs attention first. An earlier success isn't worth a line if the job is late or running. */
+function status({ late, schedule, running, last_run: last }) {
+  const showsLast = last && (!(late || running) || !isSuccess(last));
+  return [
+    late && h('div', h('span', { class: 'bad' }, 'Late'), h('small', phrase`due ${due(schedule)}`)),
+    running && h('div', result(running), h('small', phrase`for ${runningFor(running)} on ${named(running.hold.client)}`)),
+    showsLast && h('div', result(last), h('small', phrase`${ended(last)}, took ${took(last)}`)),
+    !(late || running || last) && h('div', 'Unknown', h('small', 'only its keys are known')),
+  ];
+}
+
+const hasFailed = (job) => job.last_run && !isSuccess(job.last_run);
+
+/** Returns the items of the overview for the failed and late jobs in a response of `list_jobs`. */
+export function troubledJobItems({ jobs, failed, late = 0 }) {
+  const items = [...jobs.filter(hasFailed).map(failedItem), ...jobs.filter((job) => job.late).map(lateItem)];
+  const link = h('a', { href: address('jobs') }, `See all jobs: ${number(failed)} failed, ${number(late)} late`);
+  return items.length < failed + late ? [...items, h('li', h('span', 'Now'), h('p', link))] : items;
+}
+
+const failedItem = ({ lock, last_run: run }) =>
+  h('li', ended(run), h('p', phrase`The job ${lockLink(lock)} for ${named(run.key)}: ${result(run)}.`));
+
+function lateItem({ lock, schedule }) {
+  const late = h('span', { class: 'bad' }, 'late');
+  return h('li', h('span', 'Now'), h('p', phrase`The job ${lockLink(lock)} is ${late}: a run was due ${due(schedule)}.`));
 }

@@ -3,7 +3,7 @@
 
 import { fromMicros, get, now } from './api.js';
 import { column, h, lockAddress, named, note, phrase, section, table } from './dom.js';
-import { ago, duration, moment, number } from './format.js';
+import { age, ago, duration, moment, number, plural } from './format.js';
 
 const RUNS_LOADED = 1000;
 const KEYS_MAX = 32;
@@ -42,6 +42,46 @@ function keysOf(job) {
 /** A run that was cut short has recorded its key, but is no success. */
 export const isCutShort = (run) => run?.outcome === 'done' && run.detail === 'unfinished processes were stopped';
 
+export const isSuccess = (run) => run.outcome === 'done' && !isCutShort(run);
+
+export const runningFor = (run) => age(fromMicros(run.hold.granted_at_us));
+
+export const scheduleText = ({ expression, zone }) => [h('code', named(expression)), ' ', named(zone)];
+
+/** Returns when the next run is due, such as "in 3 h" or "12 min ago". */
+export function due(schedule) {
+  const at = fromMicros(schedule.due_at_us);
+  const text = at > now() ? `in ${duration(Math.ceil((at - now()) / 1000) * 1000)}` : `${duration(now() - at)} ago`;
+  return h('span', { title: new Date(at).toString() }, text);
+}
+
+/** Returns a mark for each of the last runs, the oldest first. */
+export function recentResults({ successes = [] }) {
+  const label = `${successes.filter(Boolean).length} of the last ${plural(successes.length, 'run')} succeeded`;
+  const mark = (isDone) => h('span', { class: isDone ? 'done' : 'bad' }, isDone ? '✓' : '✗');
+  return successes.length > 0 && h('span', { class: 'recent', role: 'img', 'aria-label': label }, successes.map(mark));
+}
+
+/** Returns the words after a job's name in the headline of its page. */
+export function jobHeadline({ late, running, last_run: last }) {
+  if (late) return { verb: 'is', object: 'late' };
+  if (running) return { verb: 'is', object: 'running' };
+  if (!last) return { verb: 'has', object: 'no known run' };
+  if (isCutShort(last)) return { verb: 'was', object: 'cut short' };
+  return { verb: 'has', object: isSuccess(last) ? 'succeeded' : 'failed' };
+}
+
+/** Returns a paragraph about the next run and the skipped starts, or null. */
+export function scheduleSummary({ schedule, late, running, skipped }) {
+  const cause = running ? 'It can’t begin until the current one ends.' : 'None has begun, so check the job’s scheduler.';
+  const next = () => (late ? phrase`A run was due ${due(schedule)}. ${cause}` : phrase`The next run is due ${due(schedule)}.`);
+  const sentences = [
+    schedule && phrase`${next()} The schedule is ${scheduleText(schedule)}. `,
+    skipped > 0 && `${plural(skipped, 'start was', 'starts were')} skipped since the last run.`,
+  ];
+  return sentences.some(Boolean) ? h('p', { class: 'schedule' }, sentences) : null;
+}
+
 export function result(run) {
   const { tone, text } = OUTCOMES[isCutShort(run) ? 'cut' : run.outcome];
   return h('span', { class: tone }, text, run.detail && phrase` (${named(run.detail)})`);
@@ -49,7 +89,9 @@ export function result(run) {
 
 /** Returns a paragraph about the latest key, or null. */
 export function jobSummary(job) {
-  const [latest] = keysOf(job);
+  // The list of runs may have only skipped starts left.
+  const known = job?.job?.running ?? job?.job?.last_run;
+  const [latest] = known ? [{ key: known.key, ran: [known] }] : keysOf(job);
   if (!latest) return null;
   const [run] = latest.ran;
   const where = run && phrase` on ${named(run.hold.client)}. It began ${ago(fromMicros(run.hold.granted_at_us))}`;

@@ -97,7 +97,7 @@ class Groups(ConsoleTest):
         self.tab.click("link", "Overview")
         self.tab.sees("for june: Failed (exit code 3)", ".attention")
         self.tab.click("link", "Jobs")
-        expect(self.page.locator(".jobs tbody tr")).to_contain_text([failed, "billing/archiveDone"])
+        expect(self.page.locator(".jobs tbody tr")).to_contain_text([failed, "billing/archive✓Done"])
         self.inspect("jobs", SIZES)
         for page in ("Jobs", "Locks"):
             self.tab.click("link", page)

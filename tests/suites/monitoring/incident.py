@@ -7,8 +7,10 @@ import contextlib
 import secrets
 import signal
 import sqlite3
+import subprocess
 import sys
 import time
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from subprocess import PIPE
 
@@ -172,6 +174,28 @@ def job_is_overdue(cluster, monitor):
     print("ok   NightlyOverdue fired before a success, and again after it")
 
 
+def start_on_weekdays(cluster, name, is_weekend):
+    """Starts a job of five days a week as on its last day. Its two free days are today and tomorrow, or have just ended."""
+    today = datetime.now(UTC)
+    last = today - timedelta(days=1 if is_weekend else 4)
+    days = ",".join(str((last - timedelta(days=back)).isoweekday()) for back in range(5))
+    command = ["faketime", f"{last:%F} 04:30:01 UTC", PROGRAM, "lock", name, "--schedule", f"TZ=UTC 30 4 * * {days}", "true"]
+    subprocess.run(command, env=cluster.environment | {"FAKETIME_DONT_FAKE_MONOTONIC": "1", "FAKETIME_FORCE_MONOTONIC_FIX": "0"}, check=True)
+
+
+def job_no_longer_starts(cluster, monitor):
+    start_on_weekdays(cluster, "weekdays", is_weekend=True)
+    with cluster.killed(cluster.leader()):
+        time.sleep(5)
+    cluster.wait_ready()
+    monitor.assert_never_raised("PalisadeJobLate")
+    with monitor.expect("PalisadeJobLate"):
+        start_on_weekdays(cluster, "stopped", is_weekend=False)
+    cluster.run("jobs", "--delete", "stopped")
+    monitor.wait_silent("PalisadeJobLate")
+    cluster.run("jobs", "--delete", "weekdays")
+
+
 def jobs_fail_and_fill_the_cluster(cluster, monitor):
     monitor.assert_never_raised("PalisadeJobFailed", "PalisadeLimitNear")
     with monitor.expect("PalisadeJobFailed"), contextlib.suppress(RuntimeError):
@@ -243,6 +267,7 @@ def main():
             jobs_fail_and_fill_the_cluster(cluster, monitor)
             shards_have_no_owner(cluster, monitor)
             nodes_are_unstable(cluster, monitor)
+            job_no_longer_starts(cluster, monitor)
             nodes_die(cluster, monitor)
             files.dashboard_shows_the_incident(monitor)
         except Exception:

@@ -163,6 +163,17 @@ tests:
       - {eval_time: 11m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeJobFailed"}', value: 1}]}
       - {eval_time: 12m, expr: *firing, exp_samples: []}
 
+  - name: a late job fires only if most nodes see it, also while one is missing
+    interval: 1m
+    input_series:
+      - {series: 'palisade_jobs_late{job="palisade", instance="n1"}', values: 1+0x12}
+      - {series: 'palisade_jobs_late{job="palisade", instance="n2"}', values: 0+0x5 1 1 1 stale _ 0 0}
+      - {series: 'palisade_jobs_late{job="palisade", instance="n3"}', values: 0+0x5 1+0x4 0 0}
+    promql_expr_test:
+      - {eval_time: 7m, expr: *firing, exp_samples: []}
+      - {eval_time: 10m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeJobLate"}', value: 1}]}
+      - {eval_time: 11m, expr: *firing, exp_samples: []}
+
   - name: a limit fires one alert, which continues when the limit is reached
     interval: 1m
     input_series:

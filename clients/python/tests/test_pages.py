@@ -86,8 +86,9 @@ def test_functions_of_the_page_are_those_of_the_services():
     assert functions and all(function in services for function in functions)
 
 
-@pytest.mark.parametrize("framework", SERVERS)
-def test_service_passes_palisade_conform(cluster, postgres, database_url, tmp_path, monkeypatch, framework):
+# With slow writes, newer holders wait so long that they end the sessions of earlier ones.
+@pytest.mark.parametrize(("framework", "write_seconds"), [*((name, 0) for name in SERVERS), ("flask", 0.15)])
+def test_service_passes_palisade_conform(cluster, postgres, database_url, tmp_path, monkeypatch, framework, write_seconds):
     monkeypatch.setenv("DATABASE_URL", database_url)
     monkeypatch.chdir(tmp_path)
     shutil.copytree(SERVICES, tmp_path, dirs_exist_ok=True)
@@ -95,6 +96,8 @@ def test_service_passes_palisade_conform(cluster, postgres, database_url, tmp_pa
     settings = f"SECRET_KEY = 'test'\nALLOWED_HOSTS = ['*']\nROOT_URLCONF = 'with_django'\nDATABASES = {databases}"
     (tmp_path / "settings.py").write_text(settings)
     run("-c", "import migrate, runpy; runpy.run_module('orders', run_name='__main__')")
+    with psycopg.connect(database_url) as db:
+        db.execute(f"ALTER TABLE orders ADD CHECK (pg_sleep({write_seconds})::text = '') NOT VALID")
 
     port = free_port()
     # The last shell block of the page is a `palisade conform` command. Run it against the service, on a free port.

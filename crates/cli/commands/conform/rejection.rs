@@ -25,6 +25,8 @@ impl Rejection {
     /// When several holders write concurrently, a write can be stale, conflict with another write, or find the resource busy.
     pub(super) const RACE: Self =
         Self { http: &[412, 409, 503], grpc: &[Code::FailedPrecondition, Code::Aborted, Code::Unavailable] };
+    /// A newer holder has ended the transaction of a write, perhaps during its commit.
+    pub(super) const ENDED: Self = Self { http: &[500], grpc: &[Code::Internal, Code::Unknown] };
 
     pub(super) fn matches(self, status: Status) -> bool {
         match status {

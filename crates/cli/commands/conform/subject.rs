@@ -22,6 +22,8 @@ use crate::failure::Failure;
 const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between two attempts to connect.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The fence for PostgreSQL ends the sessions of earlier holders when a newer one has waited this long.
+const FENCE_PATIENCE: Duration = Duration::from_secs(1);
 /// Placeholder for the ID of a write.
 pub(super) const ID: &str = "{id}";
 
@@ -52,8 +54,19 @@ pub(super) struct Sent {
     /// 0 if the write didn't have exactly one valid sequencer.
     token: u64,
     is_accepted: bool,
+    /// The service could not say whether it has stored the write.
+    is_unknown: bool,
     sent: Instant,
     responded: Instant,
+}
+
+impl Sent {
+    /// Returns whether this write has made a newer holder wait so long that the fence may have ended its transaction.
+    fn has_delayed(&self, newer: &Self) -> bool {
+        newer.token > self.token
+            && self.sent <= newer.responded
+            && newer.sent + FENCE_PATIENCE <= newer.responded.min(self.responded)
+    }
 }
 
 /// The service under test, its write, claim and read requests, and the holders that send them. Most fields are options of
@@ -166,7 +179,7 @@ impl Subject {
         let sent = Instant::now();
         let response = self.service.send(&self.write, sequencers, body).await.map_err(failed)?;
         let is_accepted = response.status.is_success();
-        self.sent.push(Sent { id, token, is_accepted, sent, responded: Instant::now() });
+        self.sent.push(Sent { id, token, is_accepted, is_unknown: false, sent, responded: Instant::now() });
         Ok(response)
     }
 
@@ -193,22 +206,24 @@ impl Subject {
             let bodies = [self.next_body(), self.next_body()];
             racers.spawn(async move { send_two_writes(&service, &call, &holder, bodies).await });
         }
+        let mut responses = Vec::new();
         while let Some(raced) = racers.join_next().await {
             let raced = raced.map_err(|error| Failure::from(anyhow::Error::from(error)))?;
-            for (sent, status) in raced.map_err(failed)? {
-                if !sent.is_accepted && !Rejection::RACE.matches(status) {
-                    return Err(failed(format!(
-                        "a concurrent write with token {} got the unexpected response {status}",
-                        sent.token
-                    )));
-                }
-                if sent.token == newest && Rejection::STALE.matches(status) {
-                    return Err(failed(format!(
-                        "the newest holder with token {newest} was rejected as stale"
-                    )));
-                }
-                self.sent.push(sent);
+            responses.extend(raced.map_err(failed)?);
+        }
+        for (sent, status) in &responses {
+            let is_unknown =
+                Rejection::ENDED.matches(*status) && responses.iter().any(|(newer, _)| sent.has_delayed(newer));
+            if !sent.is_accepted && !is_unknown && !Rejection::RACE.matches(*status) {
+                return Err(failed(format!(
+                    "a concurrent write with token {} got the unexpected response {status}",
+                    sent.token
+                )));
             }
+            if sent.token == newest && Rejection::STALE.matches(*status) {
+                return Err(failed(format!("the newest holder with token {newest} was rejected as stale")));
+            }
+            self.sent.push(Sent { is_unknown, ..sent.clone() });
         }
         let accepted: Vec<&Sent> = self.sent.iter().filter(|sent| sent.is_accepted).collect();
         for late in &accepted {
@@ -237,7 +252,7 @@ impl Subject {
         let mut tokens_by_offset = BTreeMap::new();
         for write in sent {
             let (token, offset) = (write.token, response.body.rfind(&write.id));
-            match (write.is_accepted, offset) {
+            match (write.is_accepted || (write.is_unknown && offset.is_some()), offset) {
                 (true, Some(offset)) => drop(tokens_by_offset.insert(offset, token)),
                 (true, None) => {
                     return Err(failed(format!("a write with token {token} was accepted, but isn't stored")));
@@ -294,7 +309,7 @@ async fn send_two_writes(
         let response = service.send(call, &[&holder.sequencer], body).await?;
         let is_accepted = response.status.is_success();
         raced.push((
-            Sent { id, token: holder.token, is_accepted, sent, responded: Instant::now() },
+            Sent { id, token: holder.token, is_accepted, is_unknown: false, sent, responded: Instant::now() },
             response.status,
         ));
     }
@@ -304,4 +319,24 @@ async fn send_two_writes(
 /// Returns the start of a response body on one line.
 fn brief(body: &str) -> String {
     body.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(200).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_long_wait_of_a_newer_holder_explains_an_error() {
+        let start = Instant::now();
+        let write = |token, sent, responded| {
+            let [sent, responded] = [sent, responded].map(|ms| start + Duration::from_millis(ms));
+            Sent { id: String::new(), token, is_accepted: false, is_unknown: false, sent, responded }
+        };
+        let newer = write(8, 100, 1_200);
+        assert!(write(7, 0, 1_150).has_delayed(&newer) && write(7, 1_000, 1_300).has_delayed(&newer));
+        for other in [write(7, 0, 900), write(7, 1_250, 1_300), write(8, 0, 1_150), write(9, 0, 1_150)] {
+            assert!(!other.has_delayed(&newer), "{other:?}");
+        }
+        assert!(!write(7, 0, 5_000).has_delayed(&write(8, 100, 900)));
+    }
 }

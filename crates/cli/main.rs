@@ -298,7 +298,9 @@ fn usage(error: &clap::Error) -> Exit {
     match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => Exit::OK,
         _ if subcommand.as_ref().is_some_and(|name| name == "lock") => {
-            if let Some(hint) = locked::names::hint(&std::env::args_os().collect::<Vec<_>>()) {
+            // The shell replaces the stars of a schedule without quotes by file names, which can look like commands.
+            let hint = locked::names::hint(&std::env::args_os().collect::<Vec<_>>());
+            if let Some(hint) = hint.filter(|_| !error.to_string().contains("for '--schedule")) {
                 say!("palisade: {hint}");
             }
             Exit::FAILED

@@ -144,6 +144,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &LockArgs) -> Result<Exit,
     let usage = |error: anyhow::Error| Failure::new(Exit::USAGE, error);
     names::check(&arguments.names, &arguments.command).map_err(usage)?;
     check_locks(arguments).map_err(usage)?;
+    check_shell_text(arguments).map_err(usage)?;
     let once = arguments.once.prepare(&arguments.metadata).map_err(usage)?;
     let parts = arguments.names.iter().map(|text| {
         let name = LockName::new(text).map_err(|error| usage(error.into()))?;
@@ -198,6 +199,17 @@ fn check_locks(arguments: &LockArgs) -> anyhow::Result<()> {
             "{option} works only with one exclusive lock that has one slot{}",
             names::advice(&arguments.names)
         );
+    }
+    Ok(())
+}
+
+/// With an unset variable as its text, a job would be done without any work. Released programs may rely on that with `--once`.
+fn check_shell_text(arguments: &LockArgs) -> anyhow::Result<()> {
+    let is_empty =
+        arguments.shell_text.as_ref().is_some_and(|text| text.as_encoded_bytes().trim_ascii().is_empty());
+    if let Some(option) = arguments.once.option().filter(|_| is_empty) {
+        ensure!(option == "--once", "the text of -c is empty; to record a run without work, use `true`");
+        say!("palisade: warning: the text of -c is empty, so this run does nothing, but counts as done");
     }
     Ok(())
 }

@@ -83,7 +83,11 @@ pub(crate) fn schedule_sentence(list: &v1::ListRunsResponse) -> Option<String> {
     let schedule = job.schedule.as_ref()?;
     let when = format!("{} ({})", wall_time(WallTime(schedule.due_at_us)), due(schedule));
     let plan = format!("Its schedule is {:?} in {}", schedule.expression, shown(&schedule.zone));
-    Some(match (job.late, job.running.is_some()) {
+    let missed = match schedule.missed_at_us {
+        0 => String::new(),
+        at => format!(" Earlier, no start came for {}.", wall_time(WallTime(at))),
+    };
+    let next = match (job.late, job.running.is_some()) {
         (true, true) => {
             format!("The job is late: the run for {when} can't begin until the current one ends. {plan}.")
         }
@@ -91,7 +95,8 @@ pub(crate) fn schedule_sentence(list: &v1::ListRunsResponse) -> Option<String> {
             format!("The job is late: no run has begun for {when}. {plan}; check its scheduler.")
         }
         (false, _) => format!("The next run of the job is due at {when}. {plan}."),
-    })
+    };
+    Some(next + &missed)
 }
 
 /// Returns a sentence about the latest key, or `None` if the lock belongs to no job.

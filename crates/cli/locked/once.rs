@@ -122,6 +122,9 @@ pub(super) fn metadata(plan: &LockPlan<'_>, detail: &str) -> String {
 /// Adds the reason of a failure to the label, for `palisade jobs`. Without it, the run still shows as failed.
 async fn report_failure(work: &Work<'_>, ended: &Ended) {
     let detail = match (ended.exit, ended.reason) {
+        (Exit::LOST, None) if work.has_reached_time_limit() => {
+            "it has reached --hold-max or --progress-timeout".to_owned()
+        }
         (Exit::LOST, None) => "its lease or time limit had ended".to_owned(),
         _ if ended.interrupted => "interrupted".to_owned(),
         (_, Some(reason)) => reason.to_owned(),

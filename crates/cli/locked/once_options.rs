@@ -113,7 +113,16 @@ fn calls_date(key: &str) -> bool {
 fn has_placeholder(key: &str) -> bool {
     let is_variable =
         |rest: &str| rest.starts_with(|first: char| first.is_ascii_uppercase() || "({".contains(first));
-    key.split('$').skip(1).any(is_variable) || ["`", "{{", "%F", "%Y"].iter().any(|start| key.contains(start))
+    let has_word_between = |open: char, close: char| {
+        let mut insides = key.split(open).skip(1).map(|rest| rest.split(close).next().unwrap_or(rest));
+        insides.any(|word| {
+            word.chars().all(|letter| letter.is_ascii_alphabetic() || letter == '_')
+                && key.contains(&format!("{open}{word}{close}"))
+        })
+    };
+    key.split('$').skip(1).any(is_variable)
+        || ["`", "{{", "%F", "%Y"].iter().any(|start| key.contains(start))
+        || [('{', '}'), ('<', '>'), ('%', '%')].into_iter().any(|(open, close)| has_word_between(open, close))
 }
 
 #[cfg(test)]
@@ -138,7 +147,10 @@ mod tests {
         ] {
             assert!(key(text).is_ok() && has_placeholder(text), "{text}");
         }
-        for text in ["date", "2027-01-01", "5$-coupon", "a%20b.csv", "report (date).csv"] {
+        assert!(["{date}", "{}", "a-<date>", "%DATE%"].into_iter().all(has_placeholder));
+        for text in
+            ["date", r#"{"id":7}"#, "caf%C3%A9", "2027-01-01", "5$-coupon", "a%20b.csv", "report (date).csv"]
+        {
             assert!(key(text).is_ok() && !has_placeholder(text), "{text}");
         }
     }

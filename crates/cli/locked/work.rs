@@ -147,6 +147,15 @@ impl Work<'_> {
         }
     }
 
+    /// Returns whether the hold has ended by a limit of its own, while the session's lease is still valid.
+    pub(super) fn has_reached_time_limit(&self) -> bool {
+        let has_limit = self.options.hold_max.or(self.options.progress_timeout).is_some();
+        has_limit
+            && self.session.remaining().is_some()
+            && self.guards.remaining().is_none()
+            && !matches!(lost_state(self.guards), SessionState::Lost(_))
+    }
+
     /// Returns the first lock. The options that use the checkpoint allow only one.
     pub(super) fn guard(&self) -> &LockGuard {
         self.guards.guards().next().expect("a grant has at least one lock")

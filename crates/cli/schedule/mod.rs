@@ -108,7 +108,9 @@ fn parse_fields(fields: &[&str]) -> Result<Cron, String> {
     let parser =
         CronParser::builder().fixed_time_rule(rule).dom_and_dow(needs_both_days).sloppy_ranges(true).build();
     parser.parse(&fields.join(" ")).map_err(|error| {
-        let error = error.to_string();
+        let error = error
+            .to_string()
+            .replace("Range out of bounds", "a range must rise within its field, as in 22-23,0-2");
         format!(
             "{}; the fields are minute, hour, day, month and weekday, as in {EXAMPLE}",
             error.trim_end_matches('.')

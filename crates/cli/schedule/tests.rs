@@ -124,6 +124,7 @@ fn bad_schedules_say_what_is_wrong() {
         ("*-*-* 04:30:00", "five fields"),
         ("@reboot", "@daily"),
         ("61 4 * * *", "minute, hour"),
+        ("0 22-2 * * *", "22-23,0-2"),
         ("*/0 4 * * *", "minute, hour"),
         ("ü 4 * * *", "minute, hour"),
         ("CRON_TZ=Europe/Berlim @daily", "unknown"),

@@ -49,6 +49,8 @@ pub struct JobDetails {
     pub successes: Vec<bool>,
     /// Number of starts that were skipped since the last run.
     pub skipped: u64,
+    /// The first tick of the last gap in which no start came.
+    pub missed: Option<WallTime>,
 }
 
 impl JobOptions {
@@ -74,15 +76,6 @@ impl JobOptions {
         }
         format!("{metadata}{OPTIONS_START}{}", serde_json::json!(self))
     }
-
-    /// Takes over the options of a start. What it leaves out stays, because a backfill or a library may use the same lock.
-    pub(crate) fn update(&mut self, start: Self, now: WallTime) {
-        self.keeps_keys |= start.keeps_keys;
-        let is_news = |new: &Schedule| self.schedule.as_ref().is_none_or(|old| !old.is_ahead_of(new, now));
-        if let Some(new) = start.schedule.filter(is_news) {
-            self.schedule = Some(new);
-        }
-    }
 }
 
 impl Schedule {
@@ -95,14 +88,37 @@ impl Schedule {
         is_short_line(&self.expression) && is_short_line(&self.zone)
     }
 
-    /// Returns whether `other` is from a slow start for an earlier tick, which must not make the job late again.
-    fn is_ahead_of(&self, other: &Self, now: WallTime) -> bool {
-        let is_same = self.expression == other.expression && self.zone == other.zone;
-        is_same && self.tick > other.tick && self.tick.0.saturating_sub(now.0) <= AHEAD_MAX_US
+    fn has_times_of(&self, other: &Self) -> bool {
+        self.expression == other.expression && self.zone == other.zone
+    }
+
+    fn is_ahead(&self, now: WallTime) -> bool {
+        self.tick.0.saturating_sub(now.0) > AHEAD_MAX_US
+    }
+
+    /// Moves the times of a wrong clock back. Otherwise the job could not be late until the cluster's clock has caught up.
+    fn not_ahead(self, now: WallTime) -> Self {
+        let due = WallTime(now.0.saturating_add(self.due.0.saturating_sub(self.tick.0)));
+        if self.is_ahead(now) { Self { tick: now, due, ..self } } else { self }
     }
 }
 
 impl JobDetails {
+    /// Takes over the options of a start. What it leaves out stays, because a backfill or a library may use the same lock.
+    pub(crate) fn start(&mut self, options: JobOptions, now: WallTime) {
+        self.options.keeps_keys |= options.keeps_keys;
+        let Some(new) = options.schedule.map(|new| new.not_ahead(now)) else { return };
+        self.missed.take_if(|missed| *missed == new.tick);
+        let old = self.options.schedule.as_ref().filter(|old| old.has_times_of(&new) && !old.is_ahead(now));
+        match old {
+            // A slow start for an earlier tick must not make the job late again.
+            Some(old) if new.due <= old.tick => return,
+            Some(old) if new.tick > old.due && old.is_late(now) => self.missed = Some(old.due),
+            Some(_) | None => {}
+        }
+        self.options.schedule = Some(new);
+    }
+
     pub(crate) fn count(&mut self, run: &Run) {
         if run.outcome == Outcome::Skipped {
             self.skipped = self.skipped.saturating_add(1);

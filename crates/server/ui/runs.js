@@ -77,6 +77,7 @@ export function scheduleSummary({ schedule, late, running, skipped }) {
   const next = () => (late ? phrase`A run was due ${due(schedule)}. ${cause}` : phrase`The next run is due ${due(schedule)}.`);
   const sentences = [
     schedule && phrase`${next()} The schedule is ${scheduleText(schedule)}. `,
+    schedule?.missed_at_us > 0 && phrase`Earlier, no start came for ${moment(fromMicros(schedule.missed_at_us))}. `,
     skipped > 0 && `${plural(skipped, 'start was', 'starts were')} skipped since the last run.`,
   ];
   return sentences.some(Boolean) ? h('p', { class: 'schedule' }, sentences) : null;

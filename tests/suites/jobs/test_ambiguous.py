@@ -47,3 +47,8 @@ def test_first_name_is_never_judged(shell):
 def test_job_that_would_stop_in_silence_is_refused(shell, option):
     code, has_run, message = start(shell, option)
     assert (code, has_run) == (125, False) and "schedule" in message
+
+
+def test_empty_text_is_no_silent_success(shell):
+    assert shell.run("palisade", "lock", shell.lock, "--schedule", "@daily", "-c", " ") == 125
+    assert shell.run("palisade", "-q", "lock", shell.lock, "--once", "a", "-c", "") == 0 and "is empty" in shell.read("stderr")

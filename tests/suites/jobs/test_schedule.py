@@ -64,7 +64,7 @@ def test_job_is_late_until_it_starts_or_is_deleted(shell):
 
     with Cluster(size=1) as cluster:
         start("2 days ago", "patient", "--grace", "3d")
-        start("2 days ago", "stopped")
+        start("3 days ago", "stopped")
         start("2 days ago", "removed")
         start("now", "z-failed", command="false")
         listed = [re.split(r"  +", line)[:2] for line in cluster.run("jobs").splitlines()[1:]]
@@ -76,6 +76,8 @@ def test_job_is_late_until_it_starts_or_is_deleted(shell):
         assert "The job is late" in shell.read("stdout")
 
         start("now", "stopped")
+        shell.run("palisade", "why", "stopped", "--context", cluster.context)
+        assert "no start came for" in shell.read("stdout")
         cluster.run("jobs", "--delete", "removed")
         assert (cluster.call("list_jobs")["total"], late_in_metrics()) == (3, "0")
 
@@ -102,6 +104,8 @@ def test_list_has_the_reason_of_a_failure_without_secrets(shell):
     assert rows(shell)[0]["RESULT"] == "failed (could not execute the command, exit code 127)"
     assert shell.run(*start, "--fence", "postgres", "--", "true", DATABASE_URL=url) == 125
     assert rows(shell)[0]["RESULT"] == "failed (the database is unreachable or busy)"
+    assert shell.run(*start, "--hold-max", "4s", "--", "sleep", "60") == 123
+    assert re.fullmatch(r"failed \(it has reached --hold-max.*|lost the lock", rows(shell)[0]["RESULT"])
 
 
 def test_restored_job_is_listed_and_can_be_deleted(shell):

@@ -212,8 +212,8 @@ impl Subject {
             responses.extend(raced.map_err(failed)?);
         }
         for (sent, status) in &responses {
-            let is_unknown =
-                Rejection::ENDED.matches(*status) && responses.iter().any(|(newer, _)| sent.has_delayed(newer));
+            let is_unknown = Rejection::ENDED.matches(*status)
+                && responses.iter().any(|(newer, _)| sent.has_delayed(newer));
             if !sent.is_accepted && !is_unknown && !Rejection::RACE.matches(*status) {
                 return Err(failed(format!(
                     "a concurrent write with token {} got the unexpected response {status}",

@@ -44,7 +44,7 @@ impl LockTable {
 
     /// Stores the options of a start. The job must have a record, or be about to get one.
     pub(super) fn take_options(&mut self, lock: &LockName, options: JobOptions, now: WallTime) {
-        self.change_details(lock, |details| details.options.update(options, now));
+        self.change_details(lock, |details| details.start(options, now));
     }
 
     pub(super) fn change_details(&mut self, lock: &LockName, change: impl FnOnce(&mut JobDetails)) {

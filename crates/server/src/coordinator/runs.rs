@@ -82,6 +82,7 @@ fn job(table: &LockTable, summary: &JobSummary<'_>, now: WallTime) -> v1::Job {
             zone: schedule.zone,
             due_at_us: schedule.due.0,
             grace_ms: schedule.grace.0,
+            missed_at_us: details.missed.map_or(0, |missed| missed.0),
         }),
         late: table.is_job_late(summary.lock, now),
         successes: details.successes,

@@ -170,14 +170,30 @@ fn a_job_is_late_after_its_grace_time_until_it_is_deleted() {
 }
 
 #[test]
-fn only_a_wrong_clock_lets_the_due_time_go_back() {
+fn neither_a_slow_start_nor_a_wrong_clock_moves_the_due_time() {
     let mut test = TestTable::new();
     test.wall_offset = 5 * HOUR;
-    let due = [5, 4, 9_000, 5].map(|hour| {
+    for hour in [5, 4, 9_000, 5] {
         hourly(&mut test, hour);
-        due_hour(&test)
+        assert_eq!(due_hour(&test), Some(6), "{hour}");
+    }
+    // The leader had the wrong clock too.
+    for (hour, due) in [(9_000, 9_001), (6, 7)] {
+        test.wall_offset = hour * HOUR;
+        hourly(&mut test, hour);
+        assert_eq!(due_hour(&test), Some(due));
+    }
+}
+
+#[test]
+fn a_job_remembers_a_missed_tick_until_its_start_comes() {
+    let mut test = TestTable::new();
+    let missed = [(1, 1), (2, 2), (4, 4), (5, 5), (5, 3)].map(|(now, tick)| {
+        test.wall_offset = now * HOUR;
+        hourly(&mut test, tick);
+        test.table.job_details(&lock("job")).missed.map(|missed| missed.0 / HOUR)
     });
-    assert_eq!(due, [6, 6, 9_001, 6].map(Some));
+    assert_eq!(missed, [None, None, Some(3), Some(3), None]);
 }
 
 #[test]

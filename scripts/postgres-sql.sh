@@ -8,8 +8,8 @@ assemble() {
     local line
     while IFS= read -r line; do
         if [[ $line == '-- include '* ]]; then
-            # The file must fit into one argument of a command, so it leaves out the comments inside the functions.
-            grep -v '^  *-- ' "$SOURCE/${line#-- include }"
+            # The file must fit into one argument of a command. So it has tabs, and of the comments only the headings.
+            sed '/^-- ## /!{/^ *--\( \|$\)/d}' "$SOURCE/${line#-- include }" | unexpand --first-only --tabs=4
             echo
         else
             printf '%s\n' "$line"

@@ -42,13 +42,15 @@ def seconds_of_turn(cursor: Any, statements: list[str]) -> float:
     return time.perf_counter() - began
 
 
-def compare(name: str, cursors: dict[str, Any], statements: list[str], rounds: int) -> None:
+def compare(name: str, cursors: dict[str, Any], statements: list[str], rounds: int, other: str = "the release's") -> None:
+    """Prints the rate of the second cursor, as a share of that of the first."""
+    first, second = sides = list(cursors)
     ratios = []
     for number in range(rounds):
-        seconds = {side: seconds_of_turn(cursors[side], statements) for side in (SIDES if number % 2 else reversed(SIDES))}
-        ratios.append(seconds["released"] / seconds["present"])
+        seconds = {side: seconds_of_turn(cursors[side], statements) for side in (sides if number % 2 else reversed(sides))}
+        ratios.append(seconds[first] / seconds[second])
     low, median, high = statistics.quantiles(ratios, n=4)
-    print(f"{name:24} {median:.3f} of the release's rate; half of the rounds are from {low:.3f} to {high:.3f}", flush=True)
+    print(f"{name:24} {median:.3f} of {other} rate; half of the rounds are from {low:.3f} to {high:.3f}", flush=True)
 
 
 def compare_postgres(folder: str, release: str, rounds: int) -> None:
@@ -63,6 +65,14 @@ def compare_postgres(folder: str, release: str, rounds: int) -> None:
     for check in ("share", "admit"):
         statements = ["BEGIN", f"SELECT palisade_{check}({ARGUMENTS})", UPDATE, "COMMIT"]
         compare(f"PostgreSQL, {check}", {side: connect(side) for side in SIDES}, statements, rounds)
+
+    rules = {"exempt": "palisade_fence_tables('{counts}', %s, '{bench}', '{job}')", "counted": "palisade_report_tables('{counts}', %s, '{bench}')"}
+    connect("postgres").execute("CREATE ROLE job")
+    for name, rule in rules.items():
+        connect("postgres").execute(f"CREATE DATABASE {name}")
+        connect(name).execute(f"{fence_sql('postgres.sql', 'present', release)}; {TABLE}; {ROW}")
+        connect(name).execute(f"SELECT {rule}", [CLUSTER])
+    compare("PostgreSQL, only counted", {name: connect(name) for name in rules}, [UPDATE], rounds, "an exempt writer's")
 
 
 def compare_mariadb(socket: str, release: str, rounds: int) -> None:

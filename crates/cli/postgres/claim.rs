@@ -77,7 +77,9 @@ pub(super) async fn claim_in(db: &Client, scope: &Scope, hold: &str) -> Result<C
         name = raise_marks(db, home, &scope.cluster, &scope.held).await.map_err(|error| {
             error
                 .advising("42501", grant)
-                .advising("42P01", "the marks are lost, so restore them first")
+                .advising("42P01", "if the marks are lost, restore them first. `palisade fence status` names what is missing")
+                .advising("42883", "a function of the fence is lost; run `palisade fence protect`")
+                .adding("PF412", "If no newer holder exists, the mark is ahead of the cluster; see `palisade fence status`")
                 .during("claim in PostgreSQL")
         })?;
     }

@@ -39,6 +39,11 @@ impl DatabaseError {
         }
     }
 
+    /// Adds a sentence if the error has this SQLSTATE, also after the advice of the server.
+    pub(crate) fn adding(self, state: &str, sentence: &str) -> Self {
+        if self.state == state { Self { text: format!("{}. {sentence}", self.text), ..self } } else { self }
+    }
+
     /// Returns whether another try may succeed without an admin.
     pub(crate) fn is_temporary(&self) -> bool {
         self.exit == Exit::UNAVAILABLE

@@ -21,7 +21,7 @@ use super::blockers::end_blockers;
 use super::claim::{HOLD_VARIABLE, OWN_SETTINGS, POOLER, claim_again, claim_in, hold_setting};
 use super::inspection::{Scope, protected_by, repair};
 use super::settings::variable;
-use super::{DatabaseError, HeldSlot, Settings, connect, jdbc, late_writes};
+use super::{DatabaseError, HeldSlot, Settings, connect, jdbc, late_writes, obstacles};
 use crate::exit::Exit;
 
 /// PostgreSQL accepts 10,000 bytes for all parameters of a new connection.
@@ -30,6 +30,8 @@ const OPTIONS_BYTES_MAX: usize = 9_000;
 const CLAIMS_AT_ONCE: usize = 8;
 /// A claim may have to wait 30 s until the server ends a frozen session of another role.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(60);
+/// A usual claim has ended the sessions of earlier holders by then.
+const EXPLAIN_AFTER: Duration = Duration::from_secs(3);
 /// Most late writes come soon after a takeover, so the time between two looks starts short, and doubles.
 const LOOK_INTERVAL_MIN: Duration = Duration::from_secs(2);
 const LOOK_INTERVAL_MAX: Duration = Duration::from_secs(60);
@@ -118,8 +120,10 @@ impl Fencing {
         for database in &self.databases {
             let connected = connect(&database.settings.with("options", &options)).await;
             let (db, place) = connected.map_err(|error| error.advising("08P01", POOLER))?;
-            let claimed = timeout(CLAIM_TIMEOUT, claim_in(&db, &scope, &hold)).await;
-            let claimed = claimed.unwrap_or_else(|_| Err(unconfirmed()));
+            let claimed = tokio::select! {
+                claimed = timeout(CLAIM_TIMEOUT, claim_in(&db, &scope, &hold)) => claimed.unwrap_or_else(|_| Err(unconfirmed())),
+                never = self.explain_wait(database) => match never {},
+            };
             let claimed = claimed.map_err(|error| error.during(format_args!("fence {place}")))?;
             self.warn(claimed.warnings);
             name.get_or_insert(claimed.name);
@@ -134,6 +138,15 @@ impl Fencing {
             ("PGAPPNAME", name.into()),
         ]);
         Ok(variables)
+    }
+
+    /// Names the cause of a claim that takes long, in the words of `palisade fence status`.
+    async fn explain_wait(&self, database: &Database) -> Infallible {
+        sleep(EXPLAIN_AFTER).await;
+        if let Ok((db, _)) = connect(&database.settings).await {
+            self.warn(obstacles(&db).await.unwrap_or_default());
+        }
+        std::future::pending().await
     }
 
     fn for_jdbc(

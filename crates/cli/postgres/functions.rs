@@ -60,6 +60,22 @@ impl Functions {
         self.version == 3 || (self.has_rules() && !self.is_replaced)
     }
 
+    /// Returns whether they have rules that only report.
+    pub(crate) fn can_report(&self) -> bool {
+        self.version >= 5
+    }
+
+    /// Returns the names of the functions that [`SCHEMA`] creates.
+    pub(crate) fn names() -> Vec<&'static str> {
+        SCHEMA
+            .split("REPLACE FUNCTION @home@.")
+            .skip(1)
+            .filter_map(|rest| rest.split_once('('))
+            .map(|(name, _)| name)
+            .filter(|name| !name.is_empty())
+            .collect()
+    }
+
     /// Returns whether they store their rules by the names of the tables.
     pub(crate) fn has_rules(&self) -> bool {
         self.version >= 4

@@ -6,7 +6,8 @@ use serde_json::json;
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
-use super::{DatabaseError, HeldSlot, Origin, Protection, protections};
+use super::protection::protections_of;
+use super::{DatabaseError, HeldSlot, Origin, Protection};
 use crate::exit::Exit;
 use crate::test_cluster::share_tables;
 
@@ -26,8 +27,7 @@ impl Scope {
 /// Returns the tables that one of the locks protects. Fails if there is none.
 pub(super) async fn protected_by(db: &Client, scope: &Scope) -> Result<Vec<Protection>, DatabaseError> {
     let (cluster, locks) = (&scope.cluster, scope.locks());
-    let mut protected = protections(db).await?;
-    protected.retain(|protection| locks.iter().any(|lock| protection.rule.covers(lock)));
+    let mut protected = protections_of(db, &locks).await?;
     let foreign = protected.first().cloned();
     protected.retain(|protection| share_tables(&protection.rule.cluster, cluster));
     let lock = locks[0];
@@ -104,6 +104,10 @@ async fn close_gaps(db: &Client, protection: &Protection) -> Result<(), Database
         Ok(())
     };
     renew.await.map_err(|error: DatabaseError| {
+        // The kind of the table is the cause, and `protect` wouldn't help.
+        if error.state == "PF400" {
+            return error;
+        }
         let gaps = gaps.join(", ");
         let text = format!(
             "the triggers of {gaps} are missing or disabled; run `palisade fence protect` for {table} again ({error})"

@@ -1,5 +1,7 @@
 //! Reads from the rules and triggers of a database which tables are protected, and by which locks.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Row};
@@ -7,9 +9,9 @@ use tokio_postgres::{Client, Row};
 use super::DatabaseError;
 
 /// Lists the schemas with stored rules. With `SECURITY DEFINER`, a stranger's function of this name can't use our rights.
-const HOMES: &str = "SELECT DISTINCT pronamespace::regnamespace::text FROM pg_proc
-    WHERE proname = 'palisade_protections' AND prosecdef AND pronargs = 0 AND has_schema_privilege(pronamespace, 'USAGE')
-        AND NOT pg_is_other_temp_schema(pronamespace) ORDER BY 1";
+const HOMES: &str = "SELECT pronamespace::regnamespace::text, bool_or(pronargs = 1) FROM pg_proc
+    WHERE (proname, pronargs) IN (('palisade_protections', 0), ('palisade_protections_of', 1)) AND prosecdef
+        AND has_schema_privilege(pronamespace, 'USAGE') AND NOT pg_is_other_temp_schema(pronamespace) GROUP BY 1 ORDER BY 1";
 
 /// The protection of one table and its children. Names of tables and schemas have the quotes that SQL needs.
 #[derive(Clone, Debug, Serialize)]
@@ -21,6 +23,11 @@ pub(crate) struct Protection {
     pub(crate) gaps: Vec<String>,
     /// No table has the name of the rule now.
     pub(crate) is_missing: bool,
+    /// If false, the table only counts the writes without a token.
+    pub(crate) is_enforced: bool,
+    /// The rule as the database has it.
+    #[serde(skip)]
+    pub(crate) argument: String,
     /// The schema of the marks and functions.
     #[serde(skip)]
     pub(crate) home: String,
@@ -76,6 +83,17 @@ impl Rule {
         self.run(db, &format!("SELECT {home}.palisade_apply_rule($1::regclass[], $2, $3, $4)"), tables).await
     }
 
+    /// Like `apply`, but the tables only report.
+    pub(crate) async fn report(
+        &self,
+        db: &Client,
+        home: &str,
+        tables: &[String],
+    ) -> Result<(), DatabaseError> {
+        self.run(db, &format!("SELECT {home}.palisade_set_rule($1::regclass[], $2, $3, $4, true)"), tables)
+            .await
+    }
+
     pub(crate) async fn apply_with_version_3(
         &self,
         db: &Client,
@@ -122,16 +140,35 @@ pub(super) async fn homes(db: &Client) -> Result<Vec<String>, DatabaseError> {
 }
 
 pub(crate) async fn protections(db: &Client) -> Result<Vec<Protection>, DatabaseError> {
-    let homes = homes(db).await?;
+    read(db, None).await
+}
+
+/// Returns the protections whose rules cover one of these locks. Those of other locks cost almost no time.
+pub(super) async fn protections_of(db: &Client, locks: &[&str]) -> Result<Vec<Protection>, DatabaseError> {
+    let mut names = BTreeSet::from(["*".to_owned()]);
+    for lock in locks {
+        names.insert((*lock).to_owned());
+        names.extend(lock.match_indices('/').map(|(at, _)| format!("{}/*", &lock[..at])));
+    }
+    let mut found = read(db, Some(names.into_iter().collect())).await?;
+    found.retain(|protection| locks.iter().any(|lock| protection.rule.covers(lock)));
+    Ok(found)
+}
+
+/// May leave out the protections that have none of these names and patterns.
+async fn read(db: &Client, names: Option<Vec<String>>) -> Result<Vec<Protection>, DatabaseError> {
+    let rows = db.query_typed(HOMES, &[]).await?;
+    let homes: Vec<String> = rows.iter().map(|row| row.get(0)).collect();
     let triggers = db.query_typed(include_str!("protections.sql"), &[(&homes, Type::TEXT_ARRAY)]).await?;
     let mut all: Vec<_> = triggers.iter().map(of_triggers).collect::<Result<_, _>>()?;
-    for home in homes {
+    for (home, can_select) in homes.iter().zip(rows.iter().map(|row| row.get(1))) {
+        let function = if can_select { "palisade_protections_of($1)" } else { "palisade_protections()" };
         let sql = format!(
             "SELECT coalesce(relation::text, name), rule, gaps::text[], relation IS NULL, is_stored, lacks_event_triggers
-                FROM {home}.palisade_protections()"
+                FROM {home}.{function}"
         );
-        for row in db.query_typed(&sql, &[]).await? {
-            all.push(of_rule(&row, &home)?);
+        for row in db.query_typed(&sql, &[(&names, Type::TEXT_ARRAY)]).await? {
+            all.push(of_rule(&row, home)?);
         }
     }
     all.sort_by(|a, b| a.table.cmp(&b.table));
@@ -139,10 +176,13 @@ pub(crate) async fn protections(db: &Client) -> Result<Vec<Protection>, Database
 }
 
 fn of_rule(row: &Row, home: &str) -> Result<Protection, DatabaseError> {
-    let rule: Option<&str> = row.try_get(1)?;
+    let argument = row.try_get::<_, Option<String>>(1)?.unwrap_or_default();
+    let fields: serde_json::Value = serde_json::from_str(&argument).unwrap_or_default();
     Ok(Protection {
         table: row.try_get(0)?,
-        rule: serde_json::from_str(rule.unwrap_or_default()).unwrap_or_default(),
+        rule: serde_json::from_str(&argument).unwrap_or_default(),
+        is_enforced: fields.get("reports").is_none(),
+        argument,
         gaps: row.try_get(2)?,
         is_missing: row.try_get(3)?,
         home: home.to_owned(),
@@ -168,6 +208,8 @@ fn of_triggers(row: &Row) -> Result<Protection, DatabaseError> {
         rule,
         gaps: row.try_get(4)?,
         is_missing: false,
+        is_enforced: true,
+        argument: String::new(),
         home: row.try_get(2)?,
         origin,
         lacks_event_triggers: false,

@@ -11,7 +11,7 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_has_alias(function name) RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
     SELECT function ~ ('^palisade_(version|claim|admit|share|fence|fence_tables|protect|unprotect|uninstall|guard|require|stamp|raise'
         '|end_stale|announce|check_settings|commit_durably|take_over|check_tokens|reject|has_claimed|holds|token|refuse|is_exempt'
-        '|check_rule|protect_children|check_connection|check_ddl|watch_ddl|family|add_triggers)$')
+        '|check_rule|report_tables|protect_children|check_connection|check_ddl|watch_ddl|family|add_triggers)$')
 $$;
 
 -- Adds the view of the marks and thin functions to a schema, as far as the caller may.
@@ -38,6 +38,34 @@ BEGIN
         EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO %s WITH GRANT OPTION', original.alias,
             (SELECT nspowner::regrole FROM pg_namespace WHERE oid = front));
     END LOOP;
+END
+$$;
+
+-- Gives the aliases in a table's schema to the table's owner, if only the owner of the fence could drop them. Otherwise a migration
+-- tool could not empty that schema. A holder that uses the view may be waiting for the caller, so this gives up before a deadlock.
+CREATE OR REPLACE FUNCTION @home@.palisade_hand_over_aliases(target regclass) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '100ms' AS $$
+DECLARE
+    front oid;
+    heir regrole;
+    item text;
+BEGIN
+    SELECT n.oid, t.relowner INTO front, heir FROM pg_class AS t JOIN pg_namespace AS n ON n.oid = t.relnamespace
+            JOIN pg_proc AS alias ON alias.pronamespace = n.oid AND alias.proname = 'palisade_version'
+            JOIN pg_proc AS own ON own.oid = '@home@.palisade_version()'::regprocedure AND own.proowner = alias.proowner AND own.oid <> alias.oid
+        WHERE t.oid = target AND pg_has_role(own.proowner, 'USAGE') AND has_schema_privilege(t.relowner, n.oid, 'CREATE')
+            AND NOT pg_has_role(t.relowner, nspowner, 'USAGE') AND NOT pg_has_role(t.relowner, own.proowner, 'USAGE')
+            AND has_table_privilege(t.relowner, '@home@.palisade_marks', 'UPDATE');
+    FOR item IN
+        SELECT format('ALTER FUNCTION %s OWNER TO %s', oid::regprocedure, heir) FROM @home@.palisade_functions() WHERE pronamespace = front
+        -- A view has the rights of its owner.
+        UNION ALL SELECT format('GRANT DELETE ON @home@.palisade_marks TO %s; ALTER VIEW %s OWNER TO %1$s', heir, oid::regclass)
+            FROM @home@.palisade_relations() WHERE relnamespace = front AND relkind = 'v'
+    LOOP
+        EXECUTE item;
+    END LOOP;
+EXCEPTION WHEN insufficient_privilege OR lock_not_available THEN
+    RAISE NOTICE 'palisade: the role % cannot drop the functions of the fence in its schema: %', heir, SQLERRM;
 END
 $$;
 

@@ -4,10 +4,12 @@
 -- data. PostgreSQL doesn't say what an ALTER has done, so this compares the tables before and after it.
 
 -- It is STABLE, so its queries and its STABLE functions see the catalog as it was before the statement. The others see the result.
+-- PostgreSQL doesn't promise that, so tests/suites/sql has a test for it.
 CREATE OR REPLACE FUNCTION @home@.palisade_check_ddl() RETURNS event_trigger
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
     changed oid[];
+    locked oid[];
     before jsonb;
 BEGIN
     IF current_setting('palisade.protecting', true) = 'on' THEN
@@ -19,7 +21,7 @@ BEGIN
         -- `pg_restore --clean` takes the fence apart. The event triggers would fail on the missing parts, so they go first.
         PERFORM @home@.palisade_drop_events(NULL::regnamespace) FROM pg_event_trigger_dropped_objects()
             WHERE object_identity = 'palisade_changes on @home@.palisade_marks' AND object_type = 'trigger';
-        PERFORM @home@.palisade_check_drops(TG_TAG);
+        PERFORM @home@.palisade_check_dropped_catalog(), @home@.palisade_check_drops(TG_TAG);
     ELSIF TG_EVENT = 'table_rewrite' THEN
         -- This reason is a new type or USING. The others keep the values.
         PERFORM @home@.palisade_check_change(id::regclass::text, TG_TAG, @home@.palisade_rule_of(id))
@@ -28,8 +30,9 @@ BEGIN
         PERFORM @home@.palisade_check_connection(true), set_config('palisade.changed', '', true), set_config('palisade.freed', '', true);
         changed := @home@.palisade_changed_tables();
         IF changed <> '{}' AND TG_TAG ^@ 'ALTER' THEN
-            before := @home@.palisade_describe(changed, @home@.palisade_present_parents(changed));
-            PERFORM @home@.palisade_check_alter(TG_TAG, changed, before) WHERE before IS NOT NULL;
+            locked := @home@.palisade_locked_tables('AccessExclusiveLock');
+            before := @home@.palisade_describe(changed, @home@.palisade_present_parents(changed), locked);
+            PERFORM @home@.palisade_check_alter(TG_TAG, changed, before, locked) WHERE before IS NOT NULL;
         END IF;
         PERFORM @home@.palisade_check_newcomers(TG_TAG, changed) WHERE changed <> '{}';
     END IF;
@@ -73,27 +76,34 @@ BEGIN
 END
 $$;
 
+-- Lists the relations that this transaction has locked in a mode, or in any for NULL. A statement has changed no others.
+CREATE OR REPLACE FUNCTION @home@.palisade_locked_tables(wanted text) RETURNS oid[] LANGUAGE sql AS $$
+    SELECT ARRAY(SELECT DISTINCT relation FROM pg_locks WHERE pid = pg_backend_pid() AND relation >= 16384 AND mode = coalesce(wanted, mode))
+$$;
+
+-- Returns the parents that tables have after the statement.
 CREATE OR REPLACE FUNCTION @home@.palisade_present_parents(tables oid[]) RETURNS oid[] LANGUAGE plpgsql AS $$
 BEGIN
-    RETURN ARRAY(SELECT DISTINCT inhparent FROM pg_inherits WHERE inhrelid = ANY (tables));
+    RETURN ARRAY(SELECT DISTINCT parent FROM unnest(tables) AS id, @home@.palisade_parents(id) AS parent);
 END
 $$;
 
 -- Describes the strictly protected ones among changed tables and their parents, by their OIDs. Returns NULL if there is none.
-CREATE OR REPLACE FUNCTION @home@.palisade_describe(changed oid[], new_parents oid[]) RETURNS jsonb
+CREATE OR REPLACE FUNCTION @home@.palisade_describe(changed oid[], new_parents oid[], locked oid[]) RETURNS jsonb
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    parents oid[] := new_parents || ARRAY(SELECT DISTINCT inhparent FROM pg_inherits WHERE inhrelid = ANY (changed));
+    parents oid[] := new_parents || ARRAY(SELECT DISTINCT parent FROM unnest(changed) AS id, @home@.palisade_parents(id) AS parent);
 BEGIN
     RETURN (WITH protected AS (
             SELECT DISTINCT ON (relation) relation AS id, arguments[1] AS rule FROM @home@.palisade_triggers()
                 WHERE relation = ANY (changed || parents) AND is_strict ORDER BY relation, is_for_rows
         ), covered AS (
             -- These have changed only together with their parent, and there can be thousands.
-            SELECT inhrelid, rule FROM protected JOIN pg_inherits ON inhparent = id WHERE id IN (SELECT unnest(changed))
+            SELECT id, rule FROM protected, @home@.palisade_parents(id) AS parent
+                WHERE parent IN (SELECT unnest(changed)) AND (parent, rule) IN (TABLE protected)
         )
         SELECT jsonb_object_agg(id, jsonb_build_object('rule', rule, 'shape', @home@.palisade_shape(id),
-                'children', ARRAY(SELECT inhrelid FROM pg_inherits WHERE inhparent = id)))
+                'children', ARRAY(SELECT child FROM unnest(locked) AS child, @home@.palisade_parents(child) AS parent WHERE parent = id)))
             FROM (TABLE protected EXCEPT TABLE covered) AS described);
 END
 $$;
@@ -104,7 +114,8 @@ CREATE OR REPLACE FUNCTION @home@.palisade_is_filled(target oid) RETURNS boolean
         OR EXISTS (SELECT FROM @home@.palisade_family(target::regclass) AS member WHERE pg_relation_size(member) > 0)
 $$;
 
--- DETACH PARTITION CONCURRENTLY commits before it ends, so only a refusal at its start changes nothing. It is alone in its query.
+-- DETACH PARTITION CONCURRENTLY commits before it ends, so only a refusal at its start changes nothing. PostgreSQL doesn't name
+-- the table there, so this reads the query, in which the statement is alone. If the name has several meanings, it gets through.
 CREATE OR REPLACE FUNCTION @home@.palisade_check_detach() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -114,9 +125,9 @@ DECLARE
     partition oid;
 BEGIN
     FOR partition IN
-        SELECT c.oid FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace JOIN pg_inherits ON inhrelid = c.oid
+        SELECT min(c.oid) FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace JOIN pg_inherits ON inhrelid = c.oid
             WHERE relname = named[last]::name AND nspname = coalesce(named[last - 1]::name, nspname)
-                AND @home@.palisade_rule_of(inhparent) IS NOT NULL
+            HAVING every(@home@.palisade_rule_of(inhparent) IS NOT NULL) AND count(DISTINCT @home@.palisade_rule_of(inhparent)) = 1
     LOOP
         PERFORM @home@.palisade_check_change(partition::regclass::text, 'ALTER TABLE', @home@.palisade_rule_of(partition))
             WHERE @home@.palisade_is_filled(partition);
@@ -137,14 +148,15 @@ BEGIN
 END
 $$;
 
--- Lists the tables that a statement has created or changed, with their children.
+-- Lists the tables that a statement has created or changed, with the children that it can have changed.
 CREATE OR REPLACE FUNCTION @home@.palisade_changed_tables() RETURNS oid[]
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     command record;
     named oid[] := coalesce(nullif(current_setting('palisade.stripped', true), ''), '{}');
+    altered oid[] := '{}';
 BEGIN
-    FOR command IN SELECT objid, object_type FROM pg_event_trigger_ddl_commands()
+    FOR command IN SELECT objid, object_type, command_tag FROM pg_event_trigger_ddl_commands()
         WHERE command_tag ~ '^(CREATE|ALTER|SELECT)' AND schema_name IS DISTINCT FROM 'pg_temp'
     LOOP
         named := named || CASE
@@ -154,20 +166,38 @@ BEGIN
             WHEN command.object_type ^@ 'composite type'
                 THEN ARRAY(SELECT c.oid FROM pg_class AS c JOIN pg_type AS t ON t.oid = reloftype WHERE typrelid = command.objid)
         END;
+        altered := altered || ARRAY(SELECT command.objid WHERE command.command_tag = 'ALTER TABLE');
+        PERFORM @home@.palisade_check_schema(command.objid) WHERE command.object_type = 'schema';
     END LOOP;
-    RETURN ARRAY(SELECT DISTINCT @home@.palisade_family(item::regclass) FROM unnest(named) AS item);
+    PERFORM @home@.palisade_check_catalog(named, false);
+    -- If a table has the triggers of its rule already, ATTACH and DETACH concern only the children that they have locked.
+    altered := ARRAY(SELECT id FROM unnest(altered) AS id, @home@.palisade_rule_of(id) AS own
+        WHERE own = ALL (SELECT rule::text FROM @home@.palisade_rules_of(ARRAY[id])) AND own IS NOT NULL);
+    IF altered <> '{}' THEN
+        named := ARRAY(SELECT unnest(named) EXCEPT SELECT unnest(altered)) || ARRAY(SELECT child
+            FROM unnest(@home@.palisade_locked_tables(NULL::text)) AS child, @home@.palisade_parents(child) AS parent WHERE parent = ANY (altered));
+    END IF;
+    RETURN ARRAY(SELECT @home@.palisade_family(item::regclass)::oid FROM unnest(named) AS item UNION SELECT unnest(altered));
 END
 $$;
 
 -- Compares tables with their earlier description. It leaves the detached empty ones for palisade_protect_children.
-CREATE OR REPLACE FUNCTION @home@.palisade_check_alter(tag text, changed oid[], before jsonb) RETURNS void
+CREATE OR REPLACE FUNCTION @home@.palisade_check_alter(tag text, changed oid[], before jsonb, locked oid[]) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     moved record;
 BEGIN
     PERFORM @home@.palisade_check_change(value->'shape'->>'name', tag, value->>'rule') FROM jsonb_each(before)
         WHERE key::oid = ANY (changed) AND NOT @home@.palisade_shape(key::oid) @> (value->'shape');
-    FOR moved IN SELECT * FROM @home@.palisade_moved_children(before, changed) LOOP
+    -- These children have joined or left. Other transactions may have moved further ones meanwhile, but this one has locked its own.
+    FOR moved IN
+        SELECT parent, child, is_now IS NULL AS has_left
+            FROM (SELECT key::oid, id::oid, true FROM jsonb_each(before), jsonb_array_elements_text(value->'children') AS id)
+                    AS earlier(parent, child, was)
+                FULL JOIN (SELECT parent, child, true FROM unnest(locked) AS child, @home@.palisade_parents(child) AS parent
+                    WHERE before->parent::text IS NOT NULL) AS later(parent, child, is_now) USING (parent, child)
+            WHERE was IS DISTINCT FROM is_now AND ARRAY[parent, child] && changed
+    LOOP
         IF @home@.palisade_is_filled(moved.child) THEN
             PERFORM @home@.palisade_check_change(moved.parent::regclass::text, tag, before->moved.parent::text->>'rule');
         ELSIF moved.has_left THEN
@@ -185,23 +215,10 @@ DECLARE
 BEGIN
     FOR protection IN SELECT * FROM @home@.palisade_roots(changed) LOOP
         PERFORM @home@.palisade_check_change(member::text, tag, protection.arguments[1])
-            FROM @home@.palisade_missing(protection.root, protection.arguments, true)
-            WHERE protection.is_strict AND tag NOT LIKE '% TRIGGER' AND NOT for_rows AND member = ANY (changed)
+            FROM @home@.palisade_lacking(protection.root, protection.arguments, true, changed)
+            WHERE protection.is_strict AND tag NOT LIKE '% TRIGGER' AND NOT for_rows
                 AND @home@.palisade_is_filled(member::oid);
         PERFORM set_config('palisade.changed', changed::text, true);
     END LOOP;
 END
-$$;
-
--- Lists the children that have joined or left a protected table.
-CREATE OR REPLACE FUNCTION @home@.palisade_moved_children(before jsonb, changed oid[])
-RETURNS TABLE (parent oid, child oid, has_left boolean) LANGUAGE sql STABLE AS $$
-    SELECT parent, child, is_now IS NULL
-        FROM (SELECT key::oid, id::oid, true FROM jsonb_each(before), jsonb_array_elements_text(value->'children') AS id)
-                AS earlier(parent, child, was)
-            FULL JOIN (SELECT inhparent, inhrelid, true FROM jsonb_object_keys(before) AS key JOIN pg_inherits ON inhparent = key::oid)
-                AS later(parent, child, is_now) USING (parent, child)
-        -- Other transactions may have changed further tables meanwhile. This one has a lock on those that it has moved.
-        WHERE was IS DISTINCT FROM is_now AND ARRAY[parent, child] && changed
-            AND child IN (SELECT relation FROM pg_locks WHERE pid = pg_backend_pid() AND mode = 'AccessExclusiveLock')
 $$;

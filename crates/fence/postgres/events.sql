@@ -1,4 +1,7 @@
 -- ## The event triggers, and how they keep tables protected
+--
+-- Dumps, loaders and online schema changes put back the triggers that they have saved. By then, the table has new ones from here.
+-- PostgreSQL doesn't say which trigger a statement is about to create, so ours get a name that no earlier one had.
 
 -- Gives new and changed tables their triggers. This also undoes DISABLE TRIGGER ALL, with which some programs load data.
 -- It has the rights of the role that runs the DDL, and uses our schema only for protected tables.
@@ -12,10 +15,11 @@ BEGIN
         RETURN;
     ELSIF TG_EVENT = 'ddl_command_start' THEN
         PERFORM set_config('palisade.stripped', '', true);
-        IF TG_TAG = 'CREATE TRIGGER' AND current_query() ~ 'CREATE TRIGGER "?palisade_guard' THEN
-            PERFORM @home@.palisade_make_room();
+        IF TG_TAG IN ('DROP TRIGGER', 'ALTER TABLE') AND strpos(current_query(), 'palisade_guard') > 0 THEN
+            PERFORM @home@.palisade_answer_to_name();
         END IF;
     ELSIF changed IS NOT NULL THEN
+        PERFORM @home@.palisade_merge_trigger(objid) FROM pg_event_trigger_ddl_commands() WHERE command_tag = 'CREATE TRIGGER';
         PERFORM @home@.palisade_repair(root, arguments, is_strict, CASE WHEN is_strict THEN changed ELSE array_remove(changed, root::oid) END)
             FROM @home@.palisade_roots(changed) WHERE is_strict OR TG_TAG NOT LIKE '% TRIGGER';
         -- Tools detach an empty partition before they drop it.
@@ -29,22 +33,55 @@ BEGIN
 END
 $$;
 
--- A restored table gets its triggers at once, and the dump then creates them again. So this drops those that the query creates in
--- the words of pg_dump. The end of the statement adds any that are missing then.
-CREATE OR REPLACE FUNCTION @home@.palisade_make_room() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+-- Drops a trigger that was put back beside its successor, which then gets its name. So an old definition changes no rule.
+CREATE OR REPLACE FUNCTION @home@.palisade_merge_trigger(created oid) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    existing record;
-    stripped oid[] := '{}';
+    pair record;
 BEGIN
-    FOR existing IN
-        SELECT DISTINCT relation, name FROM @home@.palisade_triggers(),
-                regexp_matches(replace(current_query(), '"', ''), '(?n)^CREATE TRIGGER ([a-z_]+) [A-Z ]+ ON (.*) FOR EACH ', 'g') AS words
-            WHERE name = words[1] AND replace(relation::regclass::text, '"', '') = words[2] AND NOT is_clone
+    SELECT relation, name, tgname INTO pair FROM pg_trigger AS t JOIN pg_class AS c ON c.oid = tgrelid JOIN @home@.palisade_triggers() ON relation = tgrelid
+        WHERE t.oid = created AND tgname ^@ 'palisade_guard' AND @home@.palisade_is_own_name(tgname) AND pg_has_role(relowner, 'USAGE')
+            AND name ^@ 'palisade_guard' AND name <> tgname AND is_for_rows = (tgtype & 1 = 1) AND is_strict AND NOT is_clone;
+    IF FOUND THEN
+        PERFORM @home@.palisade_drop_trigger(pair.relation, pair.tgname);
+        PERFORM @home@.palisade_rename_trigger(pair.relation, pair.name, pair.tgname);
+    END IF;
+END
+$$;
+
+-- Scripts and older dumps drop or disable a trigger by a name that it had before its table was rebuilt. Only the text of the query has
+-- that name, so this reads it, and renames the trigger. It decides nothing else: if it misses a statement, PostgreSQL answers as usual.
+CREATE OR REPLACE FUNCTION @home@.palisade_answer_to_name() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    query text := regexp_replace(replace(current_query(), '"', ''), '[[:space:]]+', ' ', 'g');
+    named record;
+BEGIN
+    FOR named IN
+        SELECT DISTINCT ON (relation, is_for_rows) relation, name, wanted FROM (
+                SELECT word[1], word[2] FROM regexp_matches(query, 'DROP TRIGGER (?:IF EXISTS )?(palisade_guard[a-z0-9_]*) ON ([^ ;]+)', 'gi') AS word
+                UNION SELECT word[2], word[1] FROM regexp_matches(query, '([^ ]+) (?:EN|DIS)ABLE (?:ALWAYS |REPLICA )?TRIGGER (palisade_guard[a-z0-9_]*)', 'gi') AS word
+            ) AS words(wanted, target)
+            JOIN pg_class AS c ON relname = substring(target, '[^.]*$')::name AND pg_has_role(relowner, 'USAGE')
+            JOIN pg_namespace AS n ON n.oid = relnamespace AND target IN (relname, nspname || '.' || relname)
+            JOIN @home@.palisade_triggers() ON relation = c.oid AND NOT is_clone
+            WHERE regexp_replace(name, '_[0-9a-f]{12,}$', '') = regexp_replace(wanted, '_[0-9a-f]{12,}$', '')
+                AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgname = wanted)
+                -- An earlier statement of this query has added the trigger, and a later one may put the saved one back.
+                AND (substring(name, '_([0-9a-f]{12,})$') COLLATE "C" >= @home@.palisade_suffix(statement_timestamp())) IS NOT TRUE
     LOOP
-        PERFORM @home@.palisade_drop_trigger(existing.relation, existing.name);
-        stripped := stripped || existing.relation;
+        PERFORM @home@.palisade_rename_trigger(named.relation, named.name, named.wanted::name);
     END LOOP;
-    PERFORM set_config('palisade.stripped', stripped::text, true);
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_suffix(at timestamptz) RETURNS text LANGUAGE sql STABLE AS
+$$ SELECT to_hex((date_part('epoch', at) * 1e6)::bigint) $$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_rename_trigger(target oid, old name, new name) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    PERFORM set_config('palisade.protecting', 'on', true);
+    EXECUTE format('ALTER TRIGGER %I ON %s RENAME TO %I', old, target::regclass, new);
+    PERFORM set_config('palisade.protecting', '', true);
 END
 $$;
 

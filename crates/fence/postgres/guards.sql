@@ -7,11 +7,13 @@
 -- rights of the table's owner, so it must qualify each name and operator.
 CREATE OR REPLACE FUNCTION @home@.palisade_guard() RETURNS trigger LANGUAGE plpgsql AS $$
 DECLARE
-    key pg_catalog.text := pg_catalog.textcat(TG_ARGV[1], pg_catalog.textcat(pg_catalog.current_setting('role'), '/'));
+    -- With our schema in the key, a check against other marks doesn't count.
+    key pg_catalog.text := pg_catalog.concat('/@home@', TG_ARGV[1], pg_catalog.current_setting('role'), '/');
     passed pg_catalog.text := coalesce(pg_catalog.current_setting('palisade.passed', true), '');
     numbers bigint[];
     known bigint;
     job pg_catalog.text;
+    counter pg_catalog.regclass;
 BEGIN
     IF pg_catalog.strpos(passed, key)::boolean THEN
         RETURN NEW;
@@ -50,6 +52,14 @@ BEGIN
         passed := pg_catalog.set_config('palisade.passed', pg_catalog.textcat(passed, key), true);
         RETURN NEW;
     END IF;
+    IF pg_catalog.strpos(pg_catalog.current_setting('palisade.counted', true),
+        pg_catalog.concat(key, pg_catalog.current_setting('palisade.shared', true), ';'))::boolean
+        AND pg_catalog.int4eq(pg_catalog.pg_trigger_depth(), 1) THEN
+        -- This is palisade_count, for a connection that has called it before. A nested statement may be a cascade without rows.
+        counter := pg_catalog.to_regclass(pg_catalog.current_setting(pg_catalog.concat('palisade.counter_', pg_catalog.btrim(TG_ARGV[1], '/-'))));
+        passed := pg_catalog.set_config('palisade.passed', pg_catalog.textcat(passed, key), @home@.palisade_count_one(counter));
+        RETURN NEW;
+    END IF;
     passed := @home@.palisade_check_write(TG_RELID, TG_TABLE_NAME, TG_LEVEL, TG_OP, TG_ARGV[0]);
     RETURN coalesce(NEW, OLD);
 END
@@ -63,7 +73,7 @@ $$ SELECT concat('/', hashtextextended(rule, 0), '/') $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_check_write(target oid, name name, level text, operation text, rule text) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    key text := @home@.palisade_rule_key(rule) || current_setting('role') || '/';
+    key text := '/@home@' || @home@.palisade_rule_key(rule) || current_setting('role') || '/';
     passed text := coalesce(current_setting('palisade.passed', true), '');
 BEGIN
     IF strpos(passed, key) > 0 THEN
@@ -120,7 +130,7 @@ BEGIN
         SELECT FROM pg_trigger AS for_rows JOIN pg_trigger AS other USING (tgrelid, tgfoid, tgargs)
             JOIN pg_class AS c ON c.oid = tgrelid
             WHERE tgrelid = target AND for_rows.tgtype & 1 = 1 AND for_rows.tgenabled = other.tgenabled
-                AND other.tgname IN ('palisade_guard', 'palisade_statements') AND (relkind = 'p' OR NOT relhassubclass));
+                AND other.tgname ^@ 'palisade_' AND other.tgtype & 1 = 0 AND (relkind = 'p' OR NOT relhassubclass));
 END
 $$;
 
@@ -140,20 +150,32 @@ BEGIN
 END
 $$;
 
--- Fails unless a rule lets this transaction write.
+-- Fails unless a rule lets this transaction write. A rule that only reports counts the write instead.
 CREATE OR REPLACE FUNCTION @home@.palisade_check_rule(target text, rule jsonb) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    lost text;
 BEGIN
-    IF @home@.palisade_token_for(rule) IS NULL AND @home@.palisade_is_exempt(rule) IS NOT TRUE THEN
-        PERFORM @home@.palisade_refuse(target, rule->>'cluster', @home@.palisade_texts(rule->'locks'));
+    IF @home@.palisade_token_for(rule) IS NOT NULL OR @home@.palisade_is_exempt(rule) THEN
+        RETURN;
+    ELSIF rule->'reports' IS NOT NULL THEN
+        PERFORM @home@.palisade_count(target, rule);
+        RETURN;
     END IF;
+    lost := (SELECT min(named) FROM jsonb_array_elements_text(rule->'roles') AS named WHERE to_regrole(quote_ident(named)) IS NULL);
+    IF lost IS NOT NULL AND NOT @home@.palisade_is_private(rule->>'cluster') THEN
+        RAISE EXCEPTION 'palisade: writing to % requires the lock % from all roles, because the role % of its rule does not exist; %',
+            target, array_to_string(@home@.palisade_texts(rule->'locks'), ' or '), quote_ident(lost),
+            'create that role, or run `palisade fence protect` with its new name' USING ERRCODE = 'PF428';
+    END IF;
+    PERFORM @home@.palisade_refuse(target, rule->>'cluster', @home@.palisade_texts(rule->'locks'));
 END
 $$;
 
 -- The trigger function of palisade_protect. Its arguments are the cluster ID and the locks, of which one is enough.
 CREATE OR REPLACE FUNCTION @home@.palisade_require() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    key text := concat('/', hash_array_extended(TG_ARGV, 0), '/');
+    key text := concat('/@home@/', hash_array_extended(TG_ARGV, 0), '/');
     passed text := coalesce(current_setting('palisade.passed', true), '');
 BEGIN
     IF strpos(passed, key) = 0 THEN

@@ -1,4 +1,5 @@
--- Fencing for PostgreSQL 13 or newer, from any programming language. This file is made from those in crates/fence/postgres.
+-- Fencing for PostgreSQL 13 or newer, from any programming language. This file is made from those in crates/fence/postgres,
+-- which also explain each function.
 --
 -- A new holder claims before it reads, in a transaction of its own. Then it checks its token in each transaction that writes:
 --
@@ -13,7 +14,8 @@
 -- working and acquire the lock again.
 --
 -- palisade_fence makes a table refuse writes without a token. Its triggers also check the token that `palisade lock --fence postgres`
--- gives to each connection of a program, so that the program needs no call.
+-- gives to each connection of a program, so that the program needs no call. palisade_report_tables is a first step, which only counts
+-- writes without a token.
 --
 -- The high-water mark stays locked until the commit, so the next holder waits for you. It ends your session after 1 s.
 -- With REPEATABLE READ and SERIALIZABLE, a transaction can fail with SQLSTATE 40001. Repeat it: if its token is stale now, it gets
@@ -36,6 +38,8 @@ DECLARE
     unfit CONSTANT text := E'[$''%*\\\\]';
     -- The schema in which programs find the functions by their plain names, which is usually `public`.
     front regnamespace;
+    -- An installation of the versions 1 to 3 is outside the search path.
+    is_elsewhere boolean := false;
     -- What is there already: its version and its owner.
     installed int;
     owner regrole;
@@ -72,12 +76,14 @@ CREATE OR REPLACE FUNCTION @home@.palisade_version() RETURNS int LANGUAGE sql AS
 -- include check.sql
 -- include guards.sql
 -- include rejections.sql
+-- include counting.sql
 -- include testing.sql
 -- include rules.sql
 -- include triggers.sql
 -- include waiting.sql
 -- include protect.sql
 -- include ddl.sql
+-- include catalog.sql
 -- include events.sql
 -- include aliases.sql
 -- include released.sql
@@ -86,6 +92,7 @@ $functions$;
 names := ARRAY(SELECT name[1] FROM regexp_matches(source, 'REPLACE FUNCTION @home@.([a-z_]+)', 'g') AS name);
 EXECUTE replace(replace(source, '@functions@', names::text), '@home@', home::text);
 EXECUTE format('SELECT %s.palisade_set_up($1, $2)', home) USING front, owner;
+EXECUTE format('SELECT %s.palisade_add_aliases($1)', home) USING CASE WHEN is_elsewhere THEN callers_schema END;
 END IF;
 
 PERFORM set_config('search_path', callers_path, true), set_config('check_function_bodies', callers_body_check, true),

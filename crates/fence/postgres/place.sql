@@ -10,6 +10,20 @@ IF must_be_new AND to_regclass(front || '.palisade_marks') IS NOT NULL THEN
     RAISE duplicate_table USING MESSAGE = 'relation "palisade_marks" already exists';
 END IF;
 
+-- Another search path must not lead to second marks. Only a role that may not use the first ones gets its own.
+IF front IS NULL THEN
+    SELECT CASE WHEN is_home THEN entry.pronamespace END, CASE WHEN NOT is_home THEN entry.pronamespace END,
+            substring(own.prosrc, '[0-9]+')::int INTO home, front, installed
+        FROM pg_proc AS entry LEFT JOIN pg_proc AS own ON own.proname = 'palisade_version' AND own.pronamespace = entry.pronamespace
+            LEFT JOIN pg_class AS marks ON relnamespace = entry.pronamespace AND relname = 'palisade_marks',
+            coalesce(strpos(own.prosrc, format('/* in %s */', entry.pronamespace::regnamespace)) > 0, false) AS is_home
+        WHERE entry.proname = 'palisade_raise' AND (is_home OR (relkind = 'r' AND NOT must_be_new))
+            AND NOT pg_is_other_temp_schema(entry.pronamespace) AND has_schema_privilege(entry.pronamespace, 'USAGE')
+            AND (pg_has_role(entry.proowner, 'USAGE') OR has_table_privilege(marks.oid, 'UPDATE'))
+        ORDER BY is_home DESC, entry.pronamespace LIMIT 1;
+    is_elsewhere := front IS NOT NULL;
+END IF;
+
 IF front IS NOT NULL THEN
     SELECT prosrc INTO label FROM pg_proc WHERE proname = 'palisade_version' AND pronamespace = front;
     installed := coalesce(substring(label, '[0-9]+')::int, 1);
@@ -20,13 +34,6 @@ IF front IS NOT NULL THEN
         (SELECT min(relnamespace)::regnamespace FROM pg_rewrite AS r JOIN pg_depend ON objid = r.oid JOIN pg_class AS c ON c.oid = refobjid
             WHERE ev_class = to_regclass(front || '.palisade_marks') AND relname = 'palisade_marks' AND relkind = 'r'));
 ELSE
-    -- Another search path must not lead to second marks. Only a role that may not use the first ones gets its own.
-    SELECT pronamespace, substring(prosrc, '[0-9]+')::int INTO home, installed
-        FROM pg_proc LEFT JOIN pg_class AS marks ON relnamespace = pronamespace AND relname = 'palisade_marks'
-        WHERE proname = 'palisade_version' AND strpos(prosrc, format('/* in %s */', pronamespace::regnamespace)) > 0
-            AND NOT pg_is_other_temp_schema(pronamespace) AND has_schema_privilege(pronamespace, 'USAGE')
-            AND (pg_has_role(proowner, 'USAGE') OR has_table_privilege(marks.oid, 'UPDATE'))
-        ORDER BY pronamespace LIMIT 1;
     front := callers_schema;
     -- `create` asks for new marks, as a test with a schema of its own does. It gets them, unless the first ones guard its tables.
     IF must_be_new AND home IS NOT NULL AND NOT EXISTS (

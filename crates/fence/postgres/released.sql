@@ -14,3 +14,23 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     SELECT @home@.palisade_set_triggers(ARRAY[target], array_agg(replace(word[1], '''''', '''')), call ^@ 'palisade_guard')
         FROM regexp_matches(call, $pattern$'(([^']|'')*)'$pattern$, 'g') AS word
 $$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_protections()
+RETURNS TABLE (name text, relation regclass, rule text, is_stored boolean, lacks_event_triggers boolean, gaps regclass[])
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$ SELECT * FROM @home@.palisade_protections_of(NULL) $$;
+
+-- Only other functions of version 4 have called these.
+DO $$
+DECLARE
+    old regprocedure;
+BEGIN
+    FOR old IN SELECT to_regprocedure('@home@.palisade_' || signature) FROM unnest(ARRAY['make_room()', 'describe(oid[], oid[])',
+        'missing(regclass, text[], boolean)', 'repairs(regclass, text[], boolean)', 'set_triggers(regclass[], text[], boolean)',
+        'definition(regclass, "char", boolean, regproc, text[], boolean)', 'check_alter(text, oid[], jsonb)', 'moved_children(jsonb, oid[])'
+    ]) AS signature
+    LOOP
+        CONTINUE WHEN old IS NULL;
+        EXECUTE format('DROP FUNCTION %s', old);
+    END LOOP;
+END
+$$;

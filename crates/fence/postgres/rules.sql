@@ -4,8 +4,10 @@ CREATE OR REPLACE FUNCTION @home@.palisade_texts(list jsonb) RETURNS text[] LANG
 $$ SELECT ARRAY(SELECT jsonb_array_elements_text(list)) $$;
 
 -- Returns a rule as the argument of its triggers. It depends on the table of the rules, so a migration can't drop that by mistake.
-CREATE OR REPLACE FUNCTION @home@.palisade_argument(rule @home@.palisade_rules) RETURNS jsonb LANGUAGE sql STABLE AS
-$$ SELECT jsonb_build_object('cluster', rule.cluster, 'locks', rule.locks, 'roles', rule.roles) $$;
+CREATE OR REPLACE FUNCTION @home@.palisade_argument(rule @home@.palisade_rules) RETURNS jsonb LANGUAGE sql STABLE AS $$
+    SELECT jsonb_build_object('cluster', rule.cluster, 'locks', rule.locks, 'roles', array_remove(rule.roles, ''))
+        || CASE WHEN '' = ANY (rule.roles) THEN jsonb_build_object('reports', format('%I.%I', rule.schema_name, rule.table_name)) ELSE '{}' END
+$$;
 
 -- Lists the rules with their tables, or only those for some table names. `relation` is NULL if no table has the name now.
 CREATE OR REPLACE FUNCTION @home@.palisade_stored_rules(names name[] DEFAULT NULL)
@@ -45,7 +47,8 @@ BEGIN
     DELETE FROM @home@.palisade_rules WHERE schema_name = of_schema AND table_name = of_table;
     IF rule IS NOT NULL THEN
         INSERT INTO @home@.palisade_rules VALUES (of_schema, of_table, rule->>'cluster', @home@.palisade_texts(rule->'locks'),
-            @home@.palisade_texts(rule->'roles'), @home@.palisade_is_ddl_fenced(), is_off_allowed);
+            @home@.palisade_texts(rule->'roles') || ARRAY(SELECT '' WHERE rule->'reports' IS NOT NULL), @home@.palisade_is_ddl_fenced(),
+            is_off_allowed);
         PERFORM @home@.palisade_grant_claims(c.oid::regclass, @home@.palisade_texts(rule->'roles'))
             FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace
             WHERE nspname = of_schema AND relname = of_table AND rule->'is_adopted' IS NULL;
@@ -86,6 +89,7 @@ BEGIN
         EXIT WHEN @home@.palisade_is_replicated('@home@.palisade_rules'::regclass);
         BEGIN
             PERFORM @home@.palisade_store_rule(stray.nspname, stray.relname, stray.arguments[1]::jsonb || '{"is_adopted": true}');
+            PERFORM @home@.palisade_set_counters();
         EXCEPTION WHEN insufficient_privilege OR data_exception OR not_null_violation THEN
             RAISE NOTICE 'palisade: could not store the rule of %: %', stray.relname, SQLERRM;
         END;

@@ -37,7 +37,7 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_limit_idle_time(lock text, is_shown boolean) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    question text := concat(session_user, '/', lock, '/');
+    question text := concat('@home@/', session_user, '/', lock, '/');
     answer text := coalesce(current_setting('palisade.has_rivals', true), '');
 BEGIN
     IF current_setting('idle_in_transaction_session_timeout') <> '0'

@@ -12,7 +12,7 @@ CREATE OR REPLACE FUNCTION @home@.palisade_relations()
 RETURNS TABLE (oid oid, relname name, relnamespace oid, relowner oid, relkind "char") LANGUAGE sql STABLE AS $$
     SELECT oid, relname, relnamespace, relowner, relkind FROM pg_class
         WHERE (relname = 'palisade_marks' AND relnamespace = ANY (@home@.palisade_schemas()))
-            OR (relname ~ '^palisade_(rules|late_(token|count)_[1-8]|marks_(pace|(by_id|by_token|closed)_[0-9]+))$'
+            OR (relname ~ '^palisade_(rules|late_(token|count)_[1-8]|count_[0-9]+_[1-8]|marks_(pace|(by_id|by_token|closed)_[0-9]+))$'
                 AND relnamespace = '@home@'::regnamespace)
 $$;
 
@@ -46,13 +46,15 @@ CREATE OR REPLACE FUNCTION @home@.palisade_set_rights(front regnamespace, owner 
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     places oid[] := ARRAY['@home@'::regnamespace, front];
+    -- Aliases that belong to the owner of the tables stay with it.
+    installer oid := quote_ident(current_user)::regrole;
     item text;
 BEGIN
     FOR item IN
         SELECT format('ALTER TABLE %s OWNER TO %s', oid::regclass, owner) FROM @home@.palisade_relations()
-            WHERE relowner <> owner AND (relnamespace = places[1] OR (relnamespace = front AND pg_has_role(relowner, 'USAGE')))
+            WHERE relowner <> owner AND (relnamespace = places[1] OR (relnamespace = front AND relowner = installer))
         UNION ALL SELECT format('ALTER FUNCTION %s OWNER TO %s', oid::regprocedure, owner) FROM @home@.palisade_functions()
-            WHERE proowner <> owner AND pronamespace = ANY (places) AND pg_has_role(proowner, 'USAGE')
+            WHERE proowner <> owner AND pg_has_role(proowner, 'USAGE') AND (pronamespace = places[1] OR (pronamespace = front AND proowner = installer))
         UNION ALL SELECT format('GRANT EXECUTE ON FUNCTION %s TO PUBLIC', oid::regprocedure) FROM @home@.palisade_functions()
             WHERE pronamespace = places[1] AND NOT has_function_privilege('public', oid, 'EXECUTE')
         UNION ALL SELECT format('GRANT SELECT ON %s TO PUBLIC', oid::regclass) FROM @home@.palisade_relations()
@@ -63,7 +65,7 @@ BEGIN
     LOOP
         EXECUTE item;
     END LOOP;
-    PERFORM @home@.palisade_revoke_all(oid::regclass) FROM @home@.palisade_relations() WHERE relname <> 'palisade_marks';
+    PERFORM @home@.palisade_revoke_all(oid::regclass) FROM @home@.palisade_relations() WHERE relname !~ '^palisade_(marks$|count_)';
 END
 $$;
 

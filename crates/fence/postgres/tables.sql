@@ -10,7 +10,8 @@ BEGIN
             cluster text NOT NULL,
             -- Names and patterns. One of these locks is enough.
             locks text[] NOT NULL,
-            -- The roles that need a token. If there are none, all do.
+            -- The roles that need a token. If there are none, all do. An empty name marks a rule that only reports. A column for that
+            -- would stop a logical subscriber that still has version 4.
             roles text[] NOT NULL,
             -- The database had the event triggers when the rule was made.
             is_ddl_fenced boolean NOT NULL,
@@ -73,7 +74,8 @@ BEGIN
 END
 $$;
 
--- Lets a dump of the data bring rows that are there already. The higher mark and the present rule stay.
+-- Lets a dump of the data bring rows that are there already. The higher mark and the present rule stay. Only the text of the query
+-- tells a COPY from the INSERT of a claim. If that is unclear, the row is inserted as usual.
 CREATE OR REPLACE FUNCTION @home@.palisade_merge_copy() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF coalesce(current_query(), '') !~ 'COPY [^ ]*palisade_[^;]* FROM stdin' THEN

@@ -1,9 +1,11 @@
 //! `palisade fence`: protects tables in PostgreSQL, and prints the SQL or Lua of each store.
 
+mod counts;
 mod protect;
 mod remove;
 mod risks;
 mod status;
+mod stoppages;
 mod target;
 
 use std::io::Write;
@@ -33,7 +35,9 @@ enum FenceCommand {
     /// Let tables in PostgreSQL accept all writes again
     Unprotect(UnprotectArgs),
     /// Show the protected tables, the marks and unsafe settings of PostgreSQL
-    #[command(after_help = "Exit codes: 0 no problem was found, 1 there are problems.")]
+    #[command(
+        after_help = "Exit codes: 0 no problem was found, 1 a stale job could write, a job cannot start, or another writer is refused."
+    )]
     Status(StatusArgs),
     /// Remove all protection, functions and marks from PostgreSQL
     Uninstall(UninstallArgs),

@@ -3,11 +3,14 @@
 use clap::Args;
 use palisade_core::ids::LockName;
 use serde_json::json;
+use tokio_postgres::types::Type;
 
-use super::target::Target;
+use super::counts::{self, WHERE_TO_LOOK};
+use super::target::{TableName, Target};
 use super::{risks, shown};
 use crate::args::Globals;
 use crate::cluster::client;
+use crate::display::confirm::confirm;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
@@ -26,13 +29,19 @@ pub(crate) struct ProtectArgs {
     /// Demand a token only from this role and its members; can be repeated [default: all roles]
     #[arg(long = "role", value_name = "ROLE")]
     roles: Vec<String>,
+    /// First step: reject stale tokens, but only count the writes without a token; see them with palisade fence status
+    #[arg(long)]
+    report_only: bool,
+    /// Don't ask before enforcing the rule of a table that only reports
+    #[arg(short, long, conflicts_with = "report_only")]
+    yes: bool,
     /// Go on despite this risk: fsync-off, or the name of a publication; can be repeated
     #[arg(long = "accept", value_name = "NAME")]
     accepted: Vec<String>,
 }
 
 pub(super) async fn run(globals: &Globals, arguments: &ProtectArgs) -> Result<Exit, Failure> {
-    let target = Target::connect().await?;
+    let mut target = Target::connect().await?;
     let mut found = Vec::new();
     for name in &arguments.tables {
         found.push(target.find_table(name).await?.ok_or_else(|| target.no_table(name))?);
@@ -43,26 +52,78 @@ pub(super) async fn run(globals: &Globals, arguments: &ProtectArgs) -> Result<Ex
         locks: arguments.locks.iter().map(LockName::to_string).collect(),
         roles: arguments.roles.clone(),
     };
+    target.prefer_fence_of(&found).await?;
+    if !arguments.report_only {
+        confirm_enforcing(&target, &rule, &found, arguments.yes).await?;
+    }
     let functions = begin(&target, &rule).await?;
     let tables = target.short_names(&found).await?;
-    let mut warnings = consequences(&target, &rule, &tables).await?;
-    let applied = apply(&target, &functions, &rule, &tables, &arguments.accepted).await;
-    applied.map_err(|error| error.during(format_args!("protect {}", tables.join(", "))))?;
+    let mut warnings = consequences(&target, &rule, &tables, arguments.report_only).await?;
+    let applied = apply(&target, &functions, &rule, &tables, arguments).await;
+    let enforced = applied.map_err(|error| error.during(format_args!("protect {}", tables.join(", "))))?;
 
     let functions = target.functions().await?.unwrap_or(functions);
     warnings.extend(risks::limits(&functions));
     for warning in warnings {
         say!("palisade: warning: {}", shown(&warning));
     }
+    if !globals.quiet {
+        say!("palisade: {}", shown(&risks::still_open(&target.db, &found).await?));
+    }
     crate::stderr::flushed().await;
-    let line = |table: &String| format!("{} is protected by {}\n", shown(table), describe(&rule));
-    let document = || json!({ "tables": tables, "rule": rule, "ddl_fenced": functions.is_ddl_fenced });
+    let line = |table: &String| match enforced.contains(table) {
+        true => format!("{} is protected by {}\n", shown(table), describe(&rule)),
+        false => format!(
+            "{} rejects stale tokens of {}; it only counts writes without a token\n",
+            shown(table),
+            describe(&rule)
+        ),
+    };
+    let document = || json!({ "tables": tables, "enforced": enforced, "rule": rule, "ddl_fenced": functions.is_ddl_fenced });
     Output::new(globals).report(
         "palisade.fence-protect/1",
         |_| tables.iter().map(line).collect(),
         document,
     )?;
     Ok(Exit::OK)
+}
+
+/// Says what the second step would stop, and asks. No transaction is open meanwhile.
+async fn confirm_enforcing(
+    target: &Target,
+    rule: &Rule,
+    tables: &[TableName],
+    is_confirmed: bool,
+) -> Result<(), Failure> {
+    target.begin().await?;
+    let family = target.family(tables).await?;
+    let mut reporting = protections(&target.db).await.unwrap_or_default();
+    reporting.retain(|protection| !protection.is_enforced && family.contains(&protection.table));
+    let counts = counts::read(&target.db, &reporting).await?;
+    target.commit().await?;
+    if counts.is_empty() {
+        return Ok(());
+    }
+    for table in &counts {
+        say!("palisade: {}", shown(&table.sentence()));
+    }
+    if counts.iter().any(|table| table.count != Some(0)) {
+        say!("palisade: {WHERE_TO_LOOK}");
+    }
+    if reporting.iter().any(|protection| protection.rule != *rule) {
+        say!("palisade: those counts are for the earlier rule, not for the new one");
+    }
+    let whose = if rule.roles.is_empty() {
+        "of any role".to_owned()
+    } else {
+        format!("of the role {}", rule.roles.join(" and "))
+    };
+    let what = shown(&format!("From now on, writes {whose} fail without a token."));
+    if !is_confirmed {
+        return confirm(&what);
+    }
+    say!("palisade: {what}");
+    Ok(())
 }
 
 /// Begins the transaction, in a database that has the functions. A first installation is part of it.
@@ -80,10 +141,18 @@ async fn begin(target: &Target, rule: &Rule) -> Result<Functions, DatabaseError>
 }
 
 /// Says what the rule will change for others.
-async fn consequences(target: &Target, rule: &Rule, tables: &[String]) -> Result<Vec<String>, DatabaseError> {
-    let mut warnings = risks::cascades(&target.db, tables).await?;
+async fn consequences(
+    target: &Target,
+    rule: &Rule,
+    tables: &[String],
+    only_reports: bool,
+) -> Result<Vec<String>, DatabaseError> {
+    let mut warnings = if only_reports { Vec::new() } else { risks::cascades(&target.db, tables).await? };
     for before in protections(&target.db).await? {
-        if tables.contains(&before.table) && before.rule != *rule {
+        if tables.contains(&before.table)
+            && before.rule != *rule
+            && (before.is_enforced || before.rule.locks != rule.locks)
+        {
             warnings.push(format!(
                 "{} was protected before, by {} of the cluster {}; to keep that too, name all locks and roles in one command",
                 before.table,
@@ -95,21 +164,46 @@ async fn consequences(target: &Target, rule: &Rule, tables: &[String]) -> Result
     Ok(warnings)
 }
 
+/// Commits, and returns those of the tables that enforce the rule.
 async fn apply(
     target: &Target,
     functions: &Functions,
     rule: &Rule,
     tables: &[String],
-    accepted: &[String],
-) -> Result<(), DatabaseError> {
-    let applied = if functions.has_rules() {
-        risks::check(&target.db, &functions.home, accepted).await?;
-        rule.apply(&target.db, &functions.home, tables).await
-    } else {
-        rule.apply_with_version_3(&target.db, &functions.home, tables).await
+    arguments: &ProtectArgs,
+) -> Result<Vec<String>, DatabaseError> {
+    let (db, home) = (&target.db, &functions.home);
+    if arguments.report_only && !functions.can_report() {
+        let text =
+            format!("--report-only needs newer functions, and only {} may upgrade them", functions.owner);
+        return Err(DatabaseError::new(Exit::DENIED, text));
+    }
+    if functions.has_rules() {
+        risks::check(db, home, &arguments.accepted).await?;
+    }
+    let applied = match (arguments.report_only, functions.has_rules()) {
+        (true, _) => rule.report(db, home, tables).await,
+        (false, true) => rule.apply(db, home, tables).await,
+        (false, false) => rule.apply_with_version_3(db, home, tables).await,
     };
     applied.map_err(|error| error.advising("42501", "use the role that owns the table"))?;
-    target.commit().await
+    let mut enforced = tables.to_vec();
+    if arguments.report_only {
+        let all = protections(db).await?;
+        enforced.retain(|table| {
+            all.iter().any(|protection| protection.table == *table && protection.is_enforced)
+        });
+    }
+    target.commit().await?;
+    // In the transaction, this has given way to holders that were waiting for the tables.
+    if functions.can_report() {
+        let sql =
+            format!("SELECT {home}.palisade_hand_over_aliases(target) FROM unnest($1::regclass[]) AS target");
+        target.begin().await?;
+        db.query_typed(&sql, &[(&tables, Type::TEXT_ARRAY)]).await?;
+        target.commit().await?;
+    }
+    Ok(enforced)
 }
 
 fn describe(rule: &Rule) -> String {

@@ -3,6 +3,7 @@
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
+use super::target::{FAMILY, TableName};
 use crate::exit::Exit;
 use crate::postgres::{DatabaseError, Functions};
 
@@ -52,6 +53,22 @@ pub(super) async fn cascades(db: &Client, tables: &[String]) -> Result<Vec<Strin
         )
     });
     Ok(warnings.collect())
+}
+
+/// Says what no trigger can refuse.
+pub(super) async fn still_open(db: &Client, tables: &[TableName]) -> Result<String, DatabaseError> {
+    let names: Vec<_> = tables.iter().map(|table| &table.qualified).collect();
+    let sql = format!(
+        "{FAMILY} SELECT string_agg(id::regclass::text, ', ') FROM family JOIN pg_class ON oid = id WHERE relkind = 'f'"
+    );
+    let foreign: Option<String> =
+        db.query_typed_one(&sql, &[(&names, Type::TEXT_ARRAY)]).await?.try_get(0)?;
+    let foreign = foreign
+        .map(|names| format!(", and truncate the foreign table {names} by its name"))
+        .unwrap_or_default();
+    Ok(format!(
+        "a stale job can still change other tables, sequences, large objects and roles, or drop the database{foreign}"
+    ))
 }
 
 /// Says what the role that installed the functions couldn't set up.

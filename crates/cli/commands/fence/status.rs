@@ -1,10 +1,12 @@
-//! `palisade fence status`: shows what a database protects, and what could let a stale holder write.
+//! `palisade fence status`: shows what a database protects, what could let a stale holder write, and what stops others.
 
 use clap::Args;
 use serde::Serialize;
 use serde_json::json;
 use tokio_postgres::Client;
 
+use super::counts::{self, Unfenced, WHERE_TO_LOOK};
+use super::stoppages::Findings;
 use super::target::Target;
 use super::{risks, shown};
 use crate::args::Globals;
@@ -22,7 +24,7 @@ const CLAIMERS: &str = "SELECT ARRAY(SELECT DISTINCT coalesce(nullif(grantee, 0)
 
 #[derive(Debug, Args)]
 pub(crate) struct StatusArgs {
-    /// Don't count this risk as a problem: fsync-off, or the name of a standby that you never fail over to; can be repeated
+    /// Don't count this risk as a problem: fsync-off, a standby that you never fail over to, or the ID of another cluster; can be repeated
     #[arg(long = "accept", value_name = "NAME")]
     accepted: Vec<String>,
 }
@@ -34,6 +36,8 @@ struct Status {
     version: Option<i32>,
     ddl_fenced: bool,
     tables: Vec<Protection>,
+    /// What the tables that only report would have refused.
+    unfenced: Vec<Unfenced>,
     /// The highest ones, which are the newest.
     marks: Vec<Mark>,
     mark_count: i64,
@@ -53,7 +57,7 @@ struct Mark {
 }
 
 pub(super) async fn run(globals: &Globals, arguments: &StatusArgs) -> Result<Exit, Failure> {
-    let status = read(&Target::connect().await?, arguments.accepted.clone()).await?;
+    let status = read(globals, &Target::connect().await?, arguments.accepted.clone()).await?;
     Output::new(globals).report(
         "palisade.fence-status/1",
         |output| status.to_text(output),
@@ -62,19 +66,26 @@ pub(super) async fn run(globals: &Globals, arguments: &StatusArgs) -> Result<Exi
     Ok(if status.problems.is_empty() { Exit::OK } else { Exit::NO })
 }
 
-async fn read(target: &Target, mut accepted: Vec<String>) -> Result<Status, DatabaseError> {
+async fn read(
+    globals: &Globals,
+    target: &Target,
+    mut accepted: Vec<String>,
+) -> Result<Status, DatabaseError> {
     let db = &target.db;
     target.begin().await?;
     let mut status = Status {
         database: db.query_typed_one("SELECT current_database()::text", &[]).await?.try_get(0)?,
-        tables: protections(db).await?,
         claimers: db.query_typed_one(CLAIMERS, &[]).await?.try_get(0)?,
         ..Status::default()
     };
+    status.add_tables(db).await;
     target.commit().await?;
-    match target.functions().await? {
+    let functions = target.functions().await?;
+    match &functions {
         Some(functions) => {
-            status.add_functions(db, &functions).await;
+            target.begin_briefly().await?;
+            status.add_functions(db, functions).await;
+            target.commit().await?;
             if functions.has_rules() && status.allows_fsync_off(db, &functions.home).await {
                 accepted.push(risks::FSYNC_OFF.to_owned());
             }
@@ -85,10 +96,44 @@ async fn read(target: &Target, mut accepted: Vec<String>) -> Result<Status, Data
     }
     status.add_table_problems();
     status.add_server_problems(db, &accepted).await;
+    status.add_stoppages(globals, target, functions.as_ref(), &accepted).await?;
     Ok(status)
 }
 
 impl Status {
+    /// After an error, the rest of the status may still name its cause.
+    async fn add_tables(&mut self, db: &Client) {
+        let reading = async {
+            self.tables = protections(db).await?;
+            self.unfenced = counts::read(db, &self.tables).await?;
+            Ok::<_, DatabaseError>(())
+        };
+        if let Err(error) = reading.await {
+            self.problems.push(error.during("read the protected tables").to_string());
+        }
+    }
+
+    async fn add_stoppages(
+        &mut self,
+        globals: &Globals,
+        target: &Target,
+        functions: Option<&Functions>,
+        accepted: &[String],
+    ) -> Result<(), DatabaseError> {
+        let mut findings = Findings::default();
+        target.begin_briefly().await?;
+        if let Err(error) = findings.add_database(&target.db, functions, &self.tables).await {
+            findings.problems.push(error.during("check whether jobs can start").to_string());
+        }
+        target.commit().await?;
+        let marks: Vec<_> =
+            self.marks.iter().map(|mark| (mark.cluster.as_str(), mark.lock.as_str(), mark.mark)).collect();
+        findings.add_cluster(globals, &self.tables, &marks, accepted).await;
+        self.problems.extend(findings.problems);
+        self.notes.extend(findings.notes);
+        Ok(())
+    }
+
     /// Returns whether `protect` has accepted that risk.
     async fn allows_fsync_off(&mut self, db: &Client, home: &str) -> bool {
         let row = db.query_typed_one(&format!("SELECT {home}.palisade_allows_fsync_off()"), &[]).await;
@@ -179,6 +224,9 @@ impl Status {
         } else {
             self.tables_text()
         });
+        if !self.unfenced.is_empty() {
+            parts.push(self.unfenced_text());
+        }
         if !self.marks.is_empty() {
             parts.push(self.marks_text());
         }
@@ -194,11 +242,20 @@ impl Status {
     }
 
     fn tables_text(&self) -> String {
-        let rows = self.tables.iter().map(|Protection { table, rule, .. }| {
+        let rows = self.tables.iter().map(|Protection { table, rule, is_enforced, .. }| {
             let roles = if rule.roles.is_empty() { "all".to_owned() } else { rule.roles.join(", ") };
-            [table, &rule.locks.join(", "), &roles, &rule.cluster].map(|text| shown(text))
+            let enforced = if *is_enforced { "yes" } else { "no, it only reports" };
+            [table, &rule.locks.join(", "), &roles, &rule.cluster, enforced].map(shown)
         });
-        table(&["TABLE", "LOCKS", "ROLES", "CLUSTER"], rows)
+        table(&["TABLE", "LOCKS", "ROLES", "CLUSTER", "ENFORCED"], rows)
+    }
+
+    fn unfenced_text(&self) -> String {
+        let mut lines: Vec<_> = self.unfenced.iter().map(|table| shown(&table.sentence())).collect();
+        if self.unfenced.iter().any(|table| table.count != Some(0)) {
+            lines.push(WHERE_TO_LOOK.to_owned());
+        }
+        lines.join("\n")
     }
 
     fn marks_text(&self) -> String {

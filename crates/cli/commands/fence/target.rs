@@ -24,12 +24,23 @@ const FIND: &str = "SELECT schema_name::text, table_name::text, format('%I.%I', 
     WHERE matches ORDER BY rank, place LIMIT 1";
 const RELATIONS: &str = "(SELECT nspname, relname FROM pg_class JOIN pg_namespace AS n ON n.oid = relnamespace) AS names(schema_name, table_name)";
 
+/// Begins a query that lists the tables of `$1` with their descendants.
+pub(super) const FAMILY: &str = "WITH RECURSIVE family(id) AS (
+    SELECT unnest($1::regclass[]::oid[]) UNION SELECT inhrelid FROM pg_inherits JOIN family ON inhparent = id)";
+/// Returns one of the schemas of `$1` that has a fence in which this role may claim.
+const FENCED_SCHEMA: &str =
+    "SELECT min(quote_ident(nspname)) FROM pg_proc JOIN pg_namespace AS n ON n.oid = pronamespace
+        JOIN pg_class AS marks ON relnamespace = n.oid AND relname = 'palisade_marks'
+    WHERE proname = 'palisade_raise' AND nspname = ANY ($1) AND has_table_privilege(marks.oid, 'UPDATE')";
+
 pub(super) struct Target {
     pub(super) db: Client,
     /// Names the database, the server and the user.
     pub(super) place: String,
     /// The schemas that the URL names.
     search_path: Option<String>,
+    /// See `prefer_fence_of`.
+    preferred: Option<String>,
 }
 
 pub(super) struct TableName {
@@ -43,12 +54,39 @@ impl Target {
     pub(super) async fn connect() -> Result<Self, DatabaseError> {
         let settings = Settings::from_environment()?;
         let (db, place) = connect(&settings).await?;
-        Ok(Self { db, place: shown(&place), search_path: settings.get("search_path").map(str::to_owned) })
+        Ok(Self {
+            db,
+            place: shown(&place),
+            search_path: settings.get("search_path").map(str::to_owned),
+            preferred: None,
+        })
     }
 
     /// Begins a transaction. Its path has the schemas of the URL, and then those where an earlier installation may be.
     pub(super) async fn begin(&self) -> Result<(), DatabaseError> {
         self.begin_with("concat_ws(', ', $1, nullif(current_setting('search_path'), ''))").await
+    }
+
+    /// Like `begin`, for queries that must answer even if a table is locked.
+    pub(super) async fn begin_briefly(&self) -> Result<(), DatabaseError> {
+        self.begin().await?;
+        Ok(self.db.batch_execute("SET LOCAL lock_timeout = '3s'").await?)
+    }
+
+    /// Makes `functions` and `upgrade` use the fence in the schema of a table, if it has one. Its programs claim there, so
+    /// its triggers must not check other marks.
+    pub(super) async fn prefer_fence_of(&mut self, tables: &[TableName]) -> Result<(), DatabaseError> {
+        let schemas: Vec<_> = tables.iter().map(|table| &table.schema).collect();
+        self.preferred =
+            self.db.query_typed_one(FENCED_SCHEMA, &[(&schemas, Type::TEXT_ARRAY)]).await?.try_get(0)?;
+        Ok(())
+    }
+
+    async fn begin_at_fence(&self) -> Result<(), DatabaseError> {
+        self.begin().await?;
+        let sql = "SELECT set_config('search_path', concat_ws(', ', $1, nullif(current_setting('search_path'), '')), true) WHERE $1 IS NOT NULL";
+        self.db.query_typed(sql, &[(&self.preferred, Type::TEXT)]).await?;
+        Ok(())
     }
 
     async fn begin_with(&self, path: &str) -> Result<(), DatabaseError> {
@@ -63,7 +101,7 @@ impl Target {
     }
 
     pub(super) async fn functions(&self) -> Result<Option<Functions>, DatabaseError> {
-        self.begin().await?;
+        self.begin_at_fence().await?;
         let functions = Functions::find(&self.db).await?;
         self.commit().await?;
         Ok(functions)
@@ -71,7 +109,7 @@ impl Target {
 
     /// Upgrades in a transaction of its own, because holders wait until its end.
     pub(super) async fn upgrade(&self) -> Result<Functions, DatabaseError> {
-        self.begin().await?;
+        self.begin_at_fence().await?;
         let functions = Functions::install(&self.db).await?;
         self.commit().await?;
         Ok(functions)
@@ -114,6 +152,13 @@ impl Target {
             .query_typed_one("SELECT $1::regclass[]::text[]", &[(&names, Type::TEXT_ARRAY)])
             .await?
             .try_get(0)?)
+    }
+
+    /// Like `short_names`, with all partitions and child tables.
+    pub(super) async fn family(&self, tables: &[TableName]) -> Result<Vec<String>, DatabaseError> {
+        let names: Vec<_> = tables.iter().map(|table| &table.qualified).collect();
+        let sql = format!("{FAMILY} SELECT ARRAY(SELECT id::regclass::text FROM family)");
+        Ok(self.db.query_typed_one(&sql, &[(&names, Type::TEXT_ARRAY)]).await?.try_get(0)?)
     }
 
     /// Says where the command acts, because `DATABASE_URL` may lead elsewhere than the user's psql.

@@ -39,6 +39,7 @@ mod set_limits;
 mod set_metadata;
 mod set_version;
 mod shared_mode;
+mod test_holders;
 pub(crate) mod test_table;
 mod tick;
 mod view;

@@ -66,7 +66,10 @@ def compare_postgres(folder: str, release: str, rounds: int) -> None:
         statements = ["BEGIN", f"SELECT palisade_{check}({ARGUMENTS})", UPDATE, "COMMIT"]
         compare(f"PostgreSQL, {check}", {side: connect(side) for side in SIDES}, statements, rounds)
 
-    rules = {"exempt": "palisade_fence_tables('{counts}', %s, '{bench}', '{job}')", "counted": "palisade_report_tables('{counts}', %s, '{bench}')"}
+    rules = {
+        "exempt": "palisade_fence_tables('{counts}', %s, '{bench}', '{job}')",
+        "counted": "palisade_report_tables('{counts}', %s, '{bench}')",
+    }
     connect("postgres").execute("CREATE ROLE job")
     for name, rule in rules.items():
         connect("postgres").execute(f"CREATE DATABASE {name}")

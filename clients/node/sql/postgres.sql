@@ -2243,7 +2243,7 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_schemas() RETURNS oid[] LANGUAGE plpgsql STABLE AS $$
 BEGIN
 	RETURN ARRAY(SELECT pronamespace FROM pg_proc WHERE proname = 'palisade_version' AND strpos(prosrc, '/* in @home@ */') > 0
-		AND has_table_privilege(proowner, to_regclass('@home@.palisade_marks'), 'UPDATE') IS NOT FALSE);
+		AND (pronamespace = '@home@'::regnamespace OR has_table_privilege(proowner, to_regclass('@home@.palisade_marks'), 'UPDATE') IS NOT FALSE));
 END
 $$;
 

@@ -14,6 +14,7 @@ use super::{DatabaseError, Protection};
 pub(super) const HOLD_VARIABLE: &str = "PALISADE_POSTGRES_HOLD";
 pub(super) const POOLER: &str =
     "a pooler such as PgBouncer doesn't pass on PGOPTIONS, so connect the job directly to PostgreSQL";
+const ASK_STATUS: &str = "`palisade fence status` says how to repair that";
 /// The settings of the job must not break our own connection. The server gives up before we do, so that its error is shown.
 pub(super) const OWN_SETTINGS: &str =
     "SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL READ COMMITTED READ WRITE;
@@ -68,15 +69,16 @@ pub(super) async fn claim_in(db: &Client, scope: &Scope, hold: &str) -> Result<C
         return Err(DatabaseError::usage(format!("the token didn't reach the database; {POOLER}")));
     }
     db.batch_execute(OWN_SETTINGS).await?;
-    let protected = protected_by(db, scope).await?;
+    let protected = protected_by(db, scope).await.map_err(|error| error.advising("42501", ASK_STATUS))?;
     let mut name = String::new();
     for home in protected.iter().map(|protection| &protection.home).collect::<BTreeSet<_>>() {
         let role: &str = session.try_get(1)?;
         let grant =
             format!("an admin must run: GRANT SELECT, INSERT, UPDATE ON {home}.palisade_marks TO {role}");
         name = raise_marks(db, home, &scope.cluster, &scope.held).await.map_err(|error| {
+            let is_about_marks = error.to_string().contains("denied for table") || error.to_string().contains("denied for view");
             error
-                .advising("42501", grant)
+                .advising("42501", if is_about_marks { &grant } else { ASK_STATUS })
                 .advising("42P01", "if the marks are lost, restore them first. `palisade fence status` names what is missing")
                 .advising("42883", "a function of the fence is lost; run `palisade fence protect`")
                 .adding("PF412", "If no newer holder exists, the mark is ahead of the cluster; see `palisade fence status`")

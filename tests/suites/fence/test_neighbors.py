@@ -8,7 +8,7 @@ import subprocess
 import databases
 import psycopg
 import pytest
-from cluster import free_port, wait_until
+from cluster import REPOSITORY, free_port, wait_until
 from site_under_test import Server
 from test_releases import SQL
 
@@ -177,14 +177,19 @@ def test_restore_under_the_lock_brings_no_stale_holder_back(site, dumped, restor
 
 
 def test_owner_restores_without_the_objects_of_the_fence(site, new_site):
+    site.sql("CREATE TABLE palisade_fans (id int)", "owner")
     site.protect()
     dump, wanted = site.home / "dump", site.home / "wanted"
     site.tool("pg_dump", "--format=custom", "--file", dump, PGUSER="owner")
-    wanted.write_text(site.tool("grep", "-v", "palisade", input=site.tool("pg_restore", "--list", dump)))
+    pattern = re.search("grep -Ev '(.*)'", (REPOSITORY / "docs/fence/postgres-admin.md").read_text())[1]
+    wanted.write_text(site.tool("grep", "-Ev", pattern, input=site.tool("pg_restore", "--list", dump)))
+    assert set(re.findall(r"palisade\w*", wanted.read_text())) == {"palisade_fans"}
     restore = ["pg_restore", "--clean", "--single-transaction", "--use-list", wanted, dump, "--dbname"]
     assert site.fenced(*restore, site.name, PGUSER="owner").returncode == 0
     site.assert_refused("DELETE FROM orders")
-    site.tool(*restore, new_site().name, PGUSER="owner")
+    copy = new_site()
+    copy.sql("CREATE TABLE palisade_fans (id int)", "owner")
+    site.tool(*restore, copy.name, PGUSER="owner")
 
 
 def test_protect_repairs_the_restore_of_a_backup_of_version_3(site):

@@ -58,12 +58,13 @@ def test_protect_names_a_foreign_partition_as_open(site):
 
 def test_recipe_makes_a_plain_dump_that_any_role_loads(site, new_site):
     site.sql("CREATE TABLE parts (id int) PARTITION BY LIST (id); CREATE TABLE rest PARTITION OF parts DEFAULT", "owner")
+    site.sql("CREATE TABLE palisade_fans (id int)", "owner")
     site.protect()
     site.must("fence", "protect", "parts", "--lock", site.lock, "--report-only")
     recipe = re.search(r"```sh\n(pg_dump --schema-only.*?)```", (REPOSITORY / "docs/fence/postgres-admin.md").read_text(), re.S)[1]
     site.tool("bash", "-eo", "pipefail", "-c", f"cd; {recipe}", PGUSER="owner")
     dump = (site.home / "structure.sql").read_text()
-    assert "palisade" not in dump
+    assert set(re.findall(r"palisade\w*", dump)) == {"palisade_fans"}
     copy = new_site()
     copy.sql("DROP TABLE orders")
     copy.tool("psql", "-X", "-v", "ON_ERROR_STOP=1", input=dump, PGUSER="app")

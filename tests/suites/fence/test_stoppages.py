@@ -5,7 +5,8 @@ import pytest
 from cluster import wait_until
 
 # No package of Debian or conda-forge has TimescaleDB. Its chunks are children that refuse CREATE TRIGGER.
-HYPERTABLE = """CREATE SCHEMA _timescaledb_catalog; CREATE TABLE _timescaledb_catalog.hypertable (schema_name name, table_name name);
+HYPERTABLE = """CREATE SCHEMA _timescaledb_catalog;
+    CREATE TABLE _timescaledb_catalog.hypertable (schema_name name, table_name name);
     GRANT USAGE ON SCHEMA _timescaledb_catalog TO PUBLIC; GRANT SELECT ON _timescaledb_catalog.hypertable TO PUBLIC;
     INSERT INTO _timescaledb_catalog.hypertable VALUES ('public', 'orders');
     SET palisade.protecting = on; CREATE TABLE chunk () INHERITS (orders)"""
@@ -20,8 +21,9 @@ def assert_problem(site, cause):
     ("damage", "problem", "error"),
     [
         ("REVOKE ALL ON palisade.palisade_marks, public.palisade_marks FROM job", "job may not claim", "job may not claim"),
-        ("REVOKE EXECUTE ON FUNCTION palisade.palisade_raise FROM PUBLIC", "may execute palisade.palisade_raise", "palisade_raise"),
-        ("REVOKE USAGE ON SCHEMA palisade FROM PUBLIC", "may use the schema palisade", "schema palisade"),
+        ("REVOKE EXECUTE ON FUNCTION palisade.palisade_raise FROM PUBLIC", "not execute palisade.palisade_raise", "palisade_raise"),
+        ("REVOKE USAGE ON SCHEMA palisade FROM PUBLIC", "not use the schema palisade", "schema palisade"),
+        ("ALTER TABLE palisade.palisade_marks ENABLE ROW LEVEL SECURITY", "row-level security", "row-level security"),
         ("DROP FUNCTION palisade.palisade_insist", "palisade_insist is missing", "palisade_insist"),
         ("UPDATE palisade_marks SET mark = mark + 1000000", "ahead of the cluster", "ahead of the cluster"),
         ("SELECT palisade_fence('orders', repeat('01', 16), locks) FROM palisade.palisade_rules", "0101", "0101"),
@@ -42,6 +44,22 @@ def test_lost_sequence_is_a_problem_that_protect_repairs(site):
     assert_problem(site, "palisade_marks_* is missing")
     site.protect()
     site.assert_writes()
+
+
+def test_new_owner_that_may_not_claim_is_a_problem_unless_accepted(site):
+    site.protect()
+    site.sql("ALTER TABLE orders OWNER TO job")
+    assert_problem(site, "job may not claim")
+    site.must("fence", "status", "--accept", "job")
+
+
+def test_protect_repairs_marks_that_the_functions_may_not_change(site):
+    site.sql(f"CREATE ROLE {site.name} LOGIN SUPERUSER")
+    site.protect(PGUSER=site.name)
+    site.sql(f"ALTER TABLE palisade.palisade_marks OWNER TO app; ALTER ROLE {site.name} NOSUPERUSER")
+    assert_problem(site, "which may not change the marks")
+    site.protect()
+    site.assert_writes(PGUSER="owner")
 
 
 def test_renamed_role_is_named(site):

@@ -26,8 +26,12 @@ def gaps(db):
 def test_saved_triggers_can_be_put_back_from_any_session(connect, removal, is_partitioned):
     admin, job = set_up(connect), connect("owner", hold=hold(OLD))
     if is_partitioned:
-        job.execute("DROP TABLE orders; CREATE TABLE orders (id int) PARTITION BY LIST (id); CREATE TABLE rest PARTITION OF orders DEFAULT")
-        removal = removal.replace("AS TABLE orders", "(id int) PARTITION BY LIST (id); CREATE TABLE rest_2 PARTITION OF shadow DEFAULT")
+        job.execute(
+            "DROP TABLE orders; CREATE TABLE orders (id int) PARTITION BY LIST (id); CREATE TABLE rest PARTITION OF orders DEFAULT"
+        )
+        removal = removal.replace(
+            "AS TABLE orders", "(id int) PARTITION BY LIST (id); CREATE TABLE rest_2 PARTITION OF shadow DEFAULT"
+        )
     names = f"SELECT array_agg(tgname ORDER BY tgname) {TRIGGERS}"
     before = value(job, names)
     job.execute(f"CREATE TABLE saved AS SELECT pg_get_triggerdef(oid) AS definition {TRIGGERS}")
@@ -64,13 +68,17 @@ def test_script_drops_and_creates_triggers_by_name_in_one_query(connect):
         (f"DROP TABLE parts; {PARTS}", "CREATE TABLE part_2 PARTITION OF parts DEFAULT"),
         (SWAP, "ALTER TABLE orders RENAME id TO other"),
         (f"SELECT palisade_fence('stage.parts', '{CLUSTER}', ARRAY['{LOCK}'])", "DROP TABLE stage.parts"),
-        (f"SELECT palisade_fence('stage.parts', '{CLUSTER}', ARRAY['{LOCK}'])", "CREATE TABLE rest PARTITION OF stage.parts DEFAULT"),
+        (
+            f"SELECT palisade_fence('stage.parts', '{CLUSTER}', ARRAY['{LOCK}'])",
+            "CREATE TABLE rest PARTITION OF stage.parts DEFAULT",
+        ),
         ("CREATE TABLE stage.rest PARTITION OF stage.parts DEFAULT", f"SELECT palisade_fence('stage.parts', '{CLUSTER}', '{{a}}')"),
     ],
 )
 def test_ddl_with_a_snapshot_that_lacks_a_table_must_be_repeated(connect, meanwhile, ddl):
     admin, job, other = set_up(connect), connect("owner", hold=hold(OLD)), connect("owner", hold=hold(OLD))
-    job.execute(f"{PARTS}; CREATE SCHEMA live CREATE TABLE facts (id int); CREATE SCHEMA stage CREATE TABLE parts (id int) PARTITION BY LIST (id)")
+    job.execute(f"{PARTS}; CREATE SCHEMA live CREATE TABLE facts (id int)")
+    job.execute("CREATE SCHEMA stage CREATE TABLE parts (id int) PARTITION BY LIST (id)")
     protect(admin, "live.facts", "parts")
     job.execute(SNAPSHOT)
     other.execute(meanwhile)
@@ -109,7 +117,7 @@ def test_concurrent_detach_of_a_namesake_gets_through(connect):
 
 def test_new_partition_reads_no_trigger_of_the_others(connect):
     def rows_read(statement):
-        query = "SELECT pg_stat_get_xact_tuples_fetched(indexrelid) FROM pg_index WHERE indexrelid = 'pg_trigger_tgrelid_tgname_index'::regclass"
+        query = "SELECT pg_stat_get_xact_tuples_fetched('pg_trigger_tgrelid_tgname_index'::regclass)"
         db.execute("BEGIN")
         before = value(db, query)
         db.execute(statement)

@@ -4,7 +4,7 @@ use serde::Serialize;
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
-use crate::postgres::{DatabaseError, Protection};
+use crate::postgres::{DatabaseError, Origin, Protection};
 
 pub(super) const WHERE_TO_LOOK: &str = "the server's log has a line with \"palisade: would refuse\" for each such connection, with its role, application and statement";
 
@@ -19,9 +19,16 @@ pub(super) struct Unfenced {
 
 /// Returns the counts of those tables that only report.
 pub(super) async fn read(db: &Client, protections: &[Protection]) -> Result<Vec<Unfenced>, DatabaseError> {
+    // A table that was renamed or detached still counts for the rule that it came from.
+    let is_copy = |own: &Protection| {
+        own.origin != Origin::StoredRule
+            && protections
+                .iter()
+                .any(|other| other.origin == Origin::StoredRule && other.argument == own.argument)
+    };
     let mut counts = Vec::new();
     for Protection { table, home, argument, .. } in
-        protections.iter().filter(|protection| !protection.is_enforced)
+        protections.iter().filter(|protection| !protection.is_enforced && !is_copy(protection))
     {
         let sql = format!(
             r#"SELECT count, to_char(last_at AT TIME ZONE 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS"Z"') FROM {home}.palisade_counted($1::jsonb)"#

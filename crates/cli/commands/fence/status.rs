@@ -24,7 +24,7 @@ const CLAIMERS: &str = "SELECT ARRAY(SELECT DISTINCT coalesce(nullif(grantee, 0)
 
 #[derive(Debug, Args)]
 pub(crate) struct StatusArgs {
-    /// Don't count this risk as a problem: fsync-off, a standby that you never fail over to, or the ID of another cluster; can be repeated
+    /// Don't count this risk as a problem: fsync-off, a standby that you never fail over to, another cluster, or an owner that runs no jobs; can be repeated
     #[arg(long = "accept", value_name = "NAME")]
     accepted: Vec<String>,
 }
@@ -120,7 +120,7 @@ impl Status {
         functions: Option<&Functions>,
         accepted: &[String],
     ) -> Result<(), DatabaseError> {
-        let mut findings = Findings::default();
+        let mut findings = Findings { accepted, ..Findings::default() };
         target.begin_briefly().await?;
         if let Err(error) = findings.add_database(&target.db, functions, &self.tables).await {
             findings.problems.push(error.during("check whether jobs can start").to_string());
@@ -128,7 +128,7 @@ impl Status {
         target.commit().await?;
         let marks: Vec<_> =
             self.marks.iter().map(|mark| (mark.cluster.as_str(), mark.lock.as_str(), mark.mark)).collect();
-        findings.add_cluster(globals, &self.tables, &marks, accepted).await;
+        findings.add_cluster(globals, &self.tables, &marks).await;
         self.problems.extend(findings.problems);
         self.notes.extend(findings.notes);
         Ok(())

@@ -19,10 +19,9 @@ const CLUSTER_WAIT_MAX: Duration = Duration::from_secs(3);
 const ROLES: &str =
     "SELECT name, oid IS NOT NULL, oid IS NOT NULL AND {home}.palisade_marks_of(rolname) IS NOT NULL
     FROM unnest($1) AS name LEFT JOIN pg_roles ON rolname = name";
-/// Returns the table's owner if it may not claim, and no other role has a grant for that.
-const OWNER: &str = "SELECT relowner::regrole::text FROM pg_class WHERE oid = $1::regclass
-    AND {home}.palisade_marks_of(pg_get_userbyid(relowner)) IS NULL AND NOT EXISTS (
-        SELECT FROM pg_class, aclexplode(relacl) WHERE relname = 'palisade_marks' AND privilege_type = 'UPDATE' AND grantee <> relowner)";
+/// Returns the table's owner if it may not claim.
+const OWNER: &str = "SELECT owner::text FROM pg_class, pg_get_userbyid(relowner) AS owner
+    WHERE oid = $1::regclass AND {home}.palisade_marks_of(owner) IS NULL";
 /// Returns the schema of a table, if the functions in that schema claim in other marks than those of `$2`.
 const OTHER_MARKS: &str = "SELECT relnamespace::regnamespace::text FROM pg_class
         JOIN pg_proc AS entry ON entry.pronamespace = relnamespace AND entry.proname = 'palisade_raise'
@@ -31,12 +30,14 @@ const OTHER_MARKS: &str = "SELECT relnamespace::regnamespace::text FROM pg_class
         AND substring(label.prosrc, '/[*] in (.*) [*]/') IS DISTINCT FROM $2";
 
 #[derive(Default)]
-pub(super) struct Findings {
+pub(super) struct Findings<'a> {
+    /// The values of `--accept`.
+    pub(super) accepted: &'a [String],
     pub(super) problems: Vec<String>,
     pub(super) notes: Vec<String>,
 }
 
-impl Findings {
+impl Findings<'_> {
     pub(super) async fn add_database(
         &mut self,
         db: &Client,
@@ -76,7 +77,7 @@ impl Findings {
         }
         if rule.roles.is_empty() {
             let owner = db.query_typed_opt(&OWNER.replace("{home}", home), &[(table, Type::TEXT)]).await?;
-            may_not_claim.extend(owner.map(|row| row.get::<_, String>(0)));
+            may_not_claim.extend(owner.map(|row| row.get(0)).filter(|owner| !self.accepted.contains(owner)));
         }
         self.problems.extend(may_not_claim.iter().map(|role| {
             format!("the role {role} may not claim, so its jobs can't start; protect {table} again")
@@ -119,7 +120,6 @@ impl Findings {
         globals: &Globals,
         tables: &[Protection],
         marks: &[(&str, &str, i64)],
-        accepted: &[String],
     ) {
         if tables.is_empty() {
             return;
@@ -133,7 +133,7 @@ impl Findings {
         let (own, foreign): (Vec<_>, Vec<_>) =
             tables.iter().partition(|protection| share_tables(&protection.rule.cluster, id));
         for other in foreign.iter().map(|protection| &protection.rule.cluster).collect::<BTreeSet<_>>() {
-            let list = if own.is_empty() && !accepted.contains(other) {
+            let list = if own.is_empty() && !self.accepted.contains(other) {
                 &mut self.problems
             } else {
                 &mut self.notes

@@ -117,7 +117,7 @@ def test_concurrent_detach_of_a_namesake_gets_through(connect):
 
 def test_new_partition_reads_no_trigger_of_the_others(connect):
     def rows_read(statement):
-        query = "SELECT pg_stat_get_xact_tuples_fetched('pg_trigger_tgrelid_tgname_index'::regclass)"
+        query = "SELECT pg_stat_get_xact_tuples_returned('pg_trigger_tgrelid_tgname_index'::regclass)"
         db.execute("BEGIN")
         before = value(db, query)
         db.execute(statement)

@@ -15,6 +15,8 @@ use crate::test_cluster::share_tables;
 
 /// The command must also work while the cluster is down.
 const CLUSTER_WAIT_MAX: Duration = Duration::from_secs(3);
+/// `--fence postgres` changes the setting for its own claim, so this stops only some jobs.
+const LAZY_COMMITS: &str = "synchronous_commit is off, so a program that calls palisade_claim or palisade_admit must turn it on first";
 /// Returns for each role whether it exists, and whether it may claim.
 const ROLES: &str =
     "SELECT name, oid IS NOT NULL, oid IS NOT NULL AND {home}.palisade_marks_of(rolname) IS NOT NULL
@@ -45,6 +47,13 @@ impl Findings<'_> {
         tables: &[Protection],
     ) -> Result<(), DatabaseError> {
         self.problems.extend(obstacles(db).await?);
+        if db
+            .query_typed_one("SELECT current_setting('synchronous_commit') = 'off'", &[])
+            .await?
+            .try_get(0)?
+        {
+            self.notes.push(LAZY_COMMITS.to_owned());
+        }
         if let Some(functions) = functions.filter(|functions| functions.has_rules() && functions.is_usable())
         {
             let names = if functions.is_outdated() { Vec::new() } else { Functions::names() };

@@ -20,6 +20,8 @@ use crate::failure::Failure;
 
 /// Maximum time for telling the cluster why a run has failed. This delays the release.
 const REPORT_MAX: Duration = Duration::from_secs(1);
+/// Maximum time for asking whether the job keeps its keys. This delays the release too.
+const LOOKUP_MAX: Duration = Duration::from_secs(5);
 /// Time between two attempts to acquire the lock again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -110,7 +112,7 @@ async fn keeps_keys(work: &Work<'_>, once: &Once) -> bool {
     if once.options.keeps_keys {
         return true;
     }
-    let list = timeout(REPORT_MAX, runs::read(work.client, work.guard().lock(), 1, 0)).await;
+    let list = timeout(LOOKUP_MAX, runs::read(work.client, work.guard().lock(), 1, 0)).await;
     matches!(list, Ok(Ok(list)) if list.job.as_ref().is_some_and(|job| job.keeps_keys))
 }
 

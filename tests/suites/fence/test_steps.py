@@ -41,6 +41,16 @@ def test_both_steps_fail_no_transaction_of_the_application(site):
         assert "enforces a rule already" in site.run(*protect, "--report-only").stderr
 
 
+def test_second_step_also_asks_if_the_fence_is_damaged(site):
+    site.protect("--report-only")
+    site.sql("DROP FUNCTION palisade.palisade_protections_of, palisade.palisade_counted")
+    asked = site.run("fence", "protect", "orders", "--lock", site.lock)
+    assert asked.returncode == 2 and "are unknown" in asked.stderr
+    site.sql("DELETE FROM orders")
+    site.protect("--yes")
+    site.assert_refused("DELETE FROM orders")
+
+
 def test_protect_uses_the_fence_in_the_schema_of_the_table(site):
     cluster = site.cluster.call("get_status")["cluster_id"]
     site.sql(f"GRANT CREATE ON DATABASE {site.name} TO owner")

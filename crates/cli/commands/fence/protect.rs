@@ -16,6 +16,10 @@ use crate::failure::Failure;
 use crate::output::Output;
 use crate::postgres::{DatabaseError, Functions, Rule, cluster_id, protections};
 
+/// Returns whether one of the tables has a trigger that only reports. It needs none of our functions.
+const REPORTING_TRIGGER: &str = r#"SELECT EXISTS (SELECT FROM pg_trigger
+    WHERE tgrelid = ANY ($1::regclass[]) AND tgname ^@ 'palisade_guard' AND position(', "reports": "'::bytea IN tgargs) > 0)"#;
+
 #[derive(Debug, Args)]
 pub(crate) struct ProtectArgs {
     /// Names of the tables, with or without their schema; partitions and child tables are included
@@ -97,11 +101,26 @@ async fn confirm_enforcing(
 ) -> Result<(), Failure> {
     target.begin().await?;
     let family = target.family(tables).await?;
-    let mut reporting = protections(&target.db).await.unwrap_or_default();
-    reporting.retain(|protection| !protection.is_enforced && family.contains(&protection.table));
-    let counts = counts::read(&target.db, &reporting).await?;
+    let has_reporting_trigger: bool = target
+        .db
+        .query_typed_one(REPORTING_TRIGGER, &[(&family, Type::TEXT_ARRAY)])
+        .await
+        .and_then(|row| row.try_get(0))
+        .map_err(DatabaseError::from)?;
+    let reading = async {
+        let mut reporting = protections(&target.db).await?;
+        reporting.retain(|protection| !protection.is_enforced && family.contains(&protection.table));
+        Ok::<_, DatabaseError>((counts::read(&target.db, &reporting).await?, reporting))
+    };
+    // `protect` also repairs a damaged fence, so an error must neither stop it nor skip the question.
+    let (counts, reporting) = reading.await.unwrap_or_else(|error| {
+        if has_reporting_trigger {
+            say!("palisade: the writes without a token are unknown: {error}");
+        }
+        Default::default()
+    });
     target.commit().await?;
-    if counts.is_empty() {
+    if counts.is_empty() && !has_reporting_trigger {
         return Ok(());
     }
     for table in &counts {

@@ -9,10 +9,12 @@ from cluster import REPOSITORY, Cluster, wait_until
 PAGE = (REPOSITORY / "docs/use/cron.md").read_text()
 SHOW_KEY = ["--", "printenv", "PALISADE_IDEMPOTENCY_KEY"]
 ONLY_WALL_CLOCK = {"FAKETIME_DONT_FAKE_MONOTONIC": "1", "FAKETIME_FORCE_MONOTONIC_FIX": "0"}
+# faketime fails if a killed process with the same ID has left its semaphore behind, as the nodes of other suites do.
+FAKETIME = ["sh", "-c", 'rm -f /dev/shm/sem.faketime_sem_$$ /dev/shm/faketime_shm_$$; exec faketime "$@"', "sh"]
 
 
 def run_at(shell, when, *command, **variables):
-    return shell.run("faketime", when, *command, **ONLY_WALL_CLOCK, **variables)
+    return shell.run(*FAKETIME, when, *command, **ONLY_WALL_CLOCK, **variables)
 
 
 def rows(shell):
@@ -43,7 +45,7 @@ def test_start_keeps_its_key_while_it_waits_for_the_lock(shell):
     clock = shell.folder / "clock"
     clock.write_text("@2027-07-01 12:00:00")
     # Without the variable FAKETIME, the library reads the file.
-    moving = ["faketime", "now", "env", "-u", "FAKETIME", f"FAKETIME_TIMESTAMP_FILE={clock}", "FAKETIME_NO_CACHE=1"]
+    moving = [*FAKETIME, "now", "env", "-u", "FAKETIME", f"FAKETIME_TIMESTAMP_FILE={clock}", "FAKETIME_NO_CACHE=1"]
     command = ["palisade", "lock", shell.lock, "--schedule", "TZ=UTC @hourly", "-c", "echo $PALISADE_IDEMPOTENCY_KEY; date -u +%H"]
     job = shell.start(*moving, *command, TZ="UTC", **ONLY_WALL_CLOCK)
     wait_until(lambda: shell.cluster.lock(shell.lock)["queue"], "the job waits")

@@ -380,6 +380,9 @@ CREATE /*M! OR REPLACE */ PROCEDURE palisade_take_over(
 take_over: BEGIN
     DECLARE patience bigint DEFAULT @@innodb_lock_wait_timeout;
     DECLARE began datetime(6) DEFAULT utc_timestamp(6);
+    -- A program may release its lock before it commits. The next holder then sets @palisade_after_release to its own token.
+    DECLARE grace_seconds double DEFAULT IF(@palisade_after_release = token,
+        greatest(1, least(30, patience * 2 / 3 /*M! , coalesce(nullif(@@max_statement_time, 0) / 2, 30) */)), 1);
     DECLARE oldest datetime(6);
     DECLARE EXIT HANDLER FOR SQLEXCEPTION
     BEGIN
@@ -402,9 +405,9 @@ take_over: BEGIN
     IF known >= token THEN
         LEAVE take_over;
     END IF;
-    -- The transactions that are open now get 1 s for their commit. This loop polls, because MySQL's lock timeout can be 1 s late.
+    -- The transactions that are open now get this time for their commit. This loop polls, because MySQL's lock timeout can be 1 s late.
     CALL palisade_find_stale(of_cluster, of_lock, of_slot, token, FALSE, oldest);
-    WHILE oldest < began AND utc_timestamp(6) < began + INTERVAL 1 SECOND DO
+    WHILE oldest < began AND timestampdiff(MICROSECOND, began, utc_timestamp(6)) < grace_seconds * 1e6 DO
         DO sleep(0.02);
         CALL palisade_find_stale(of_cluster, of_lock, of_slot, token, FALSE, oldest);
     END WHILE;
@@ -708,7 +711,7 @@ CREATE /*M! OR REPLACE */ PROCEDURE palisade_raise(
 CALL palisade_check(of_cluster, of_lock, of_slot, presented, IF(is_write, 'admit', 'claim'))//
 
 -- Raises the high-water mark before a new holder reads. A claim doesn't allow writes to tables with the triggers. If no transaction
--- is open yet, it ends the sessions of earlier holders that block it for 1 s.
+-- is open yet, it ends the sessions of earlier holders that block it for 1 s, or for 30 s if @palisade_after_release is the token.
 CREATE PROCEDURE IF NOT EXISTS palisade_claim(
     of_cluster longtext CHARACTER SET utf8mb4, of_lock longtext CHARACTER SET utf8mb4, of_slot longtext CHARACTER SET utf8mb4,
     token longtext CHARACTER SET utf8mb4

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use palisade_client::LockGuard;
+use palisade_core::held_lock::HeldLock as _;
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
@@ -26,11 +27,18 @@ pub(crate) struct HeldSlot {
     pub(crate) lock: String,
     pub(crate) slot: u32,
     pub(crate) token: u64,
+    /// Whether the previous holder has released the slot.
+    pub(crate) is_after_release: bool,
 }
 
 impl HeldSlot {
     pub(crate) fn of(guard: &LockGuard) -> Self {
-        Self { lock: guard.lock().to_string(), slot: guard.slot().0, token: guard.token().get() }
+        Self {
+            lock: guard.lock().to_string(),
+            slot: guard.slot().0,
+            token: guard.token().get(),
+            is_after_release: guard.is_after_release(),
+        }
     }
 
     /// Returns the form that `palisade_holds` parses.
@@ -115,16 +123,23 @@ async fn raise_marks(
 ) -> Result<String, DatabaseError> {
     let sql = format!(
         "SELECT {NAME_START} || {home}.palisade_claim(m.cluster, m.lock, m.slot, $4)
-            FROM (SELECT $1 AS cluster, $2 AS lock, $3 AS slot) AS m"
+            FROM (SELECT $1 AS cluster, $2 AS lock, $3 AS slot) AS m,
+                set_config('palisade.after_release', CASE WHEN $5 THEN $4::text ELSE '' END, true)"
     );
     let mut first = None;
     // Each mark has its own transaction, so that two holders can't deadlock.
-    for HeldSlot { lock, slot, token } in held {
+    for HeldSlot { lock, slot, token, is_after_release } in held {
         let (slot, token) = (i64::from(*slot), token.cast_signed());
         let row = db
             .query_typed_one(
                 &sql,
-                &[(&cluster, Type::TEXT), (lock, Type::TEXT), (&slot, Type::INT8), (&token, Type::INT8)],
+                &[
+                    (&cluster, Type::TEXT),
+                    (lock, Type::TEXT),
+                    (&slot, Type::INT8),
+                    (&token, Type::INT8),
+                    (is_after_release, Type::BOOL),
+                ],
             )
             .await?;
         first.get_or_insert(row.try_get(0)?);

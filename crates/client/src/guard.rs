@@ -305,6 +305,10 @@ impl HeldLock for LockGuard {
         Some(self.held.acquisition.id)
     }
 
+    fn is_after_release(&self) -> bool {
+        self.held.previous.as_ref().is_some_and(|previous| previous.ended.is_release())
+    }
+
     fn check(&self) -> Result<(), NotHolding> {
         Self::check(self)
     }

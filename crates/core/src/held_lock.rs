@@ -36,6 +36,11 @@ pub trait HeldLock {
         None
     }
 
+    /// Returns whether the previous holder is known to have released the lock. A database then waits longer for its commit.
+    fn is_after_release(&self) -> bool {
+        false
+    }
+
     /// Returns an error if the holder's local lease has ended, or if a resource has rejected the token.
     ///
     /// Call it before each write. It only avoids useless work: the resource makes the decision.

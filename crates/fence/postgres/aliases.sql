@@ -11,7 +11,7 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_has_alias(function name) RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
     SELECT function ~ ('^palisade_(version|claim|admit|share|fence|fence_tables|protect|unprotect|uninstall|guard|require|stamp|raise'
         '|end_stale|announce|check_settings|commit_durably|take_over|check_tokens|reject|has_claimed|holds|token|refuse|is_exempt'
-        '|check_rule|report_tables|protect_children|check_connection|check_ddl|watch_ddl|family|add_triggers)$')
+        '|check_rule|report_tables|unprotect_tables|protect_children|check_connection|check_ddl|watch_ddl|family|add_triggers)$')
 $$;
 
 -- Adds the view of the marks and thin functions to a schema, as far as the caller may.

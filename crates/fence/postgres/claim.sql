@@ -24,6 +24,7 @@ BEGIN
     ELSIF token >= greatest(known, floor, 1) THEN
         PERFORM @home@.palisade_limit_idle_time(of_lock, @home@.palisade_show_token(key, token));
         IF known IS DISTINCT FROM token THEN
+            PERFORM @home@.palisade_begin_grace(token);
             PERFORM @home@.palisade_insist(of_cluster, of_lock, of_slot, token, true);
         END IF;
         -- A claim with an old snapshot is right as long as its transaction does nothing else.

@@ -17,7 +17,8 @@
 -- gives to each connection of a program, so that the program needs no call. palisade_report_tables is a first step, which only counts
 -- writes without a token.
 --
--- The high-water mark stays locked until the commit, so the next holder waits for you. It ends your session after 1 s.
+-- The high-water mark stays locked until the commit, so the next holder waits for you. It ends your session after 1 s, or
+-- after 30 s if its transaction has set palisade.after_release to its token, because you have released the lock.
 -- With REPEATABLE READ and SERIALIZABLE, a transaction can fail with SQLSTATE 40001. Repeat it: if its token is stale now, it gets
 -- PF412.
 --

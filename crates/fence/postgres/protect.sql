@@ -48,7 +48,10 @@ DECLARE
     family oid[] := ARRAY(SELECT @home@.palisade_family(target) FROM unnest(targets) AS target);
 BEGIN
     PERFORM @home@.palisade_check_arguments(targets, cluster, locks);
-    IF roles IS NULL OR unknown IS NOT NULL THEN
+    IF unknown <> '' AND '' <> ALL (roles) AND @home@.palisade_is_private(cluster) THEN
+        PERFORM @home@.palisade_tell_test(format(
+            'the role %I does not exist, so no test shows which of its writes lack a token; production needs this role', unknown));
+    ELSIF roles IS NULL OR unknown IS NOT NULL THEN
         RAISE EXCEPTION 'palisade: the role % does not exist', quote_ident(unknown) USING ERRCODE = 'PF400';
     END IF;
     targets := ARRAY(SELECT target FROM unnest(targets) AS target
@@ -123,6 +126,10 @@ BEGIN
     PERFORM @home@.palisade_set_counters() WHERE had_rule;
 END
 $$;
+
+-- Undoes palisade_fence_tables and palisade_report_tables.
+CREATE OR REPLACE FUNCTION @home@.palisade_unprotect_tables(tables text[]) RETURNS void LANGUAGE sql AS
+$$ SELECT count(@home@.palisade_unprotect(@home@.palisade_find_table(name))) FROM pg_catalog.unnest(tables) AS name $$;
 
 -- Gives tables the triggers for a protection, or none if it is NULL. It locks no table that needs no change.
 CREATE OR REPLACE FUNCTION @home@.palisade_set_triggers(targets regclass[], wanted text[], strictly boolean, reports boolean DEFAULT false)

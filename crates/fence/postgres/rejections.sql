@@ -75,8 +75,15 @@ DECLARE
     others text;
     is_foreign boolean;
 BEGIN
-    IF @home@.palisade_is_private(of_cluster) AND @home@.palisade_is_test_write(locks, holds) THEN
-        RETURN;
+    IF @home@.palisade_is_private(of_cluster)
+        AND NOT EXISTS (SELECT FROM @home@.palisade_holds(holds) WHERE NOT @home@.palisade_is_private(cluster)) THEN
+        IF @home@.palisade_has_test_token(locks, holds) THEN
+            RETURN;
+        ELSIF @home@.palisade_is_test_database(of_cluster) THEN
+            PERFORM @home@.palisade_tell_test(format(
+                'writing to %s was accepted without a token; production requires the lock %s for that', target, locks[1]));
+            RETURN;
+        END IF;
     END IF;
     SELECT string_agg(DISTINCT lock || CASE WHEN cluster = of_cluster THEN '' ELSE ' of another cluster' END, ', '),
         bool_or(cluster <> of_cluster) INTO others, is_foreign FROM @home@.palisade_holds(holds);

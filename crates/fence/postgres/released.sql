@@ -26,7 +26,8 @@ DECLARE
 BEGIN
     FOR old IN SELECT to_regprocedure('@home@.palisade_' || signature) FROM unnest(ARRAY['make_room()', 'describe(oid[], oid[])',
         'missing(regclass, text[], boolean)', 'repairs(regclass, text[], boolean)', 'set_triggers(regclass[], text[], boolean)',
-        'definition(regclass, "char", boolean, regproc, text[], boolean)', 'check_alter(text, oid[], jsonb)', 'moved_children(jsonb, oid[])'
+        'definition(regclass, "char", boolean, regproc, text[], boolean)', 'check_alter(text, oid[], jsonb)', 'moved_children(jsonb, oid[])',
+        'is_test_write(text[], text)'
     ]) AS signature
     LOOP
         CONTINUE WHEN old IS NULL;

@@ -67,21 +67,58 @@ BEGIN
 END
 $$;
 
+-- A program may release its lock before it commits. The next holder learns of the release from its grant, and sets
+-- palisade.after_release to its own token. This then notes until when it ends no session, which is before its own timeouts.
+CREATE OR REPLACE FUNCTION @home@.palisade_begin_grace(token bigint) RETURNS void LANGUAGE sql AS $$
+    SELECT set_config('palisade.grace_end', CASE WHEN current_setting('palisade.after_release', true) = token::text
+        THEN extract(epoch FROM clock_timestamp() + least('30 s', nullif(current_setting('lock_timeout')::interval, '0') * 2 / 3,
+            nullif(current_setting('statement_timeout')::interval, '0') / 2))::text ELSE '' END, true)
+$$;
+
+-- Returns what is left of that time, or NULL.
+CREATE OR REPLACE FUNCTION @home@.palisade_grace_left() RETURNS interval LANGUAGE sql AS $$
+    SELECT nullif(greatest(to_timestamp(nullif(current_setting('palisade.grace_end', true), '')::float8) - clock_timestamp(), '0'), '0')
+$$;
+
+-- Returns whether a session with a lower token gets more time. `tag` names that token.
+CREATE OR REPLACE FUNCTION @home@.palisade_spares(session int, tag bigint) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    second bigint := extract(epoch FROM clock_timestamp());
+    notes pg_catalog.regclass := to_regclass('@home@.palisade_marks_wait');
+    noted bigint := pg_sequence_last_value(notes);
+    waited bigint := second - (noted & 4294967295);
+BEGIN
+    -- A command of `palisade lock --fence postgres` has ended before its release, so nobody is left to commit.
+    IF @home@.palisade_grace_left() IS NULL
+        OR EXISTS (SELECT FROM pg_stat_get_activity(session) WHERE application_name ~ '^palisade:[0-9a-f]+:[0-9]+$') THEN
+        RETURN false;
+    END IF;
+    -- A client may cancel each claim before 30 s. So the wait for one token goes on in the next claim.
+    IF noted >> 32 = tag THEN
+        RETURN waited < 30;
+    END IF;
+    PERFORM setval(notes, (tag << 32) + second) WHERE (waited BETWEEN 0 AND 60) IS NOT TRUE;
+    RETURN true;
+END
+$$;
+
 -- Ends the sessions whose open transaction has a lower token for this mark. Returns those that are left for the caller to try with
 -- its own rights. It ends none for a role that may not claim. `marks` is ignored.
 CREATE OR REPLACE FUNCTION @home@.palisade_end_stale(marks regclass, high_key int, low_key int, token bigint) RETURNS SETOF int
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     stale int;
+    shown bigint;
 BEGIN
-    FOR stale IN
-        SELECT pid FROM pg_locks
+    FOR stale, shown IN
+        SELECT pid, (max(objid::bigint) FILTER (WHERE objsubid = 2 AND classid = high_key::oid) << 31)
+                + max(objid::bigint) FILTER (WHERE objsubid = 2 AND classid = low_key::oid) FROM pg_locks
             WHERE database = (SELECT oid FROM pg_database WHERE datname = current_database()) AND pid <> pg_backend_pid()
             GROUP BY pid
             HAVING bool_or(relation IN (SELECT oid FROM @home@.palisade_relations() WHERE relname = 'palisade_marks'))
-                AND (max(objid::bigint) FILTER (WHERE objsubid = 2 AND classid = high_key::oid) << 31)
-                    + max(objid::bigint) FILTER (WHERE objsubid = 2 AND classid = low_key::oid) < token
     LOOP
+        CONTINUE WHEN (shown < token) IS NOT TRUE;
+        CONTINUE WHEN @home@.palisade_spares(stale, @home@.palisade_tag(low_key::bigint, shown));
         BEGIN
             PERFORM @home@.palisade_require_claimer(@home@.palisade_caller());
             PERFORM pg_terminate_backend(stale);
@@ -132,7 +169,7 @@ BEGIN
         -- looks for a deadlock only in a wait that is longer than deadlock_timeout.
         rounds := rounds + 1;
         wait := CASE WHEN rounds <= 3 THEN '200 ms' ELSE current_setting('deadlock_timeout')::interval + '1 s' END;
-        wait := least(wait, began + patience - clock_timestamp());
+        wait := least(wait, began + patience - clock_timestamp(), @home@.palisade_grace_left());
     END LOOP;
 END
 $$;

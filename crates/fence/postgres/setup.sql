@@ -12,7 +12,7 @@ CREATE OR REPLACE FUNCTION @home@.palisade_relations()
 RETURNS TABLE (oid oid, relname name, relnamespace oid, relowner oid, relkind "char") LANGUAGE sql STABLE AS $$
     SELECT oid, relname, relnamespace, relowner, relkind FROM pg_class
         WHERE (relname = 'palisade_marks' AND relnamespace = ANY (@home@.palisade_schemas()))
-            OR (relname ~ '^palisade_(rules|late_(token|count)_[1-8]|count_[0-9]+_[1-8]|marks_(pace|(by_id|by_token|closed)_[0-9]+))$'
+            OR (relname ~ '^palisade_(rules|late_(token|count)_[1-8]|count_[0-9]+_[1-8]|marks_(pace|wait|(by_id|by_token|closed)_[0-9]+))$'
                 AND relnamespace = '@home@'::regnamespace)
 $$;
 

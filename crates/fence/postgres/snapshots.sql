@@ -9,6 +9,7 @@
 -- closed_N names a token that is no longer accepted, in 31 bits, and the failed transaction that has decided so, in 32 bits.
 --   Otherwise a busy earlier holder would make each repetition fail too. Its two bounds are then negative, so that checks look.
 -- pace has the second in which a bound of IDs last moved, and in its last 8 bits how often that has happened without a pause.
+-- wait has a token for which a claim has waited, in 31 bits, and the second in which that began; see palisade_spares.
 
 DO $$
 DECLARE
@@ -16,7 +17,8 @@ DECLARE
     version int := current_setting('server_version_num');
 BEGIN
     -- Released libraries take a lock on a relation for a write, unless its name has this prefix.
-    FOR name IN SELECT '@home@.palisade_marks_pace' UNION ALL SELECT format('@home@.palisade_marks_%s_%s', kind, place)
+    FOR name IN SELECT '@home@.palisade_marks_' || unnest('{pace, wait}'::text[])
+        UNION ALL SELECT format('@home@.palisade_marks_%s_%s', kind, place)
         FROM unnest('{by_id, by_token, closed}'::text[]) AS kind, generate_series(0, 15) AS place
     LOOP
         -- A change of a logged sequence assigns an ID. No snapshot survives a crash, so the values needn't. Before 15.7 and 16.3, an

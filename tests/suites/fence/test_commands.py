@@ -157,3 +157,14 @@ def test_signal_ends_a_claim_that_waits(site):
     holder.send_signal(signal.SIGTERM)
     assert (holder.communicate(timeout=30)[0], holder.returncode) == ("", 143)
     site.must("lock", site.lock, "--nonblock", "true")
+
+
+def test_claim_waits_for_the_commit_of_a_released_holder(site):
+    site.protect()
+    hold = site.fenced("printenv", "PGOPTIONS").stdout.strip()
+    request = site.connect(options=hold)
+    request.execute(f"BEGIN; {WRITE}")
+    job = site.start("lock", site.lock, "--fence", "postgres", "--", "true")
+    wait_until(lambda: site.sql("SELECT pid FROM pg_locks WHERE NOT granted"), "the job claims")
+    request.execute("SELECT pg_sleep(1.6); COMMIT")
+    assert job.wait(60) == 0

@@ -3,6 +3,7 @@
 mod context;
 mod kept_id;
 pub(super) mod nodes;
+mod notes;
 pub(super) mod ports;
 mod private;
 

@@ -12,6 +12,7 @@ use rustix::process::{Pid, Signal};
 use tokio::process::{Child, Command};
 
 use super::nodes::{LocalOptions, first_failure, start_nodes};
+use super::notes::{self, Notes};
 use super::ports;
 use crate::child::{Signals, own_path, stop_self};
 use crate::exit::Exit;
@@ -27,12 +28,16 @@ pub(super) async fn run(command: &[OsString], options: LocalOptions<'_>) -> Resu
     let folder = files::temporary_folder(tempfile::Builder::new().prefix("palisade-dev-"))?;
     let file = folder.path().join("context.json");
     context.write(&file).context("could not write the context")?;
-    let mut child = spawn(command, &file)?;
+    let notes = Notes::create_in(folder.path()).context("could not create a file for the clients' notes")?;
+    let mut child = spawn(command, &file, &notes)?;
     // The command must not inherit the limits that this changes.
     crate::commands::serve::prepare_process();
     loop {
         tokio::select! {
-            status = child.wait() => return Ok(Exit::of(status?)),
+            status = child.wait() => {
+                notes.print();
+                return Ok(Exit::of(status?));
+            }
             failure = first_failure(&mut nodes) => return Err(failure),
             signal = signals.next() => forward(signal, &child),
         }
@@ -54,13 +59,13 @@ async fn start(options: LocalOptions<'_>) -> Result<(Vec<Node>, Context), Failur
 }
 
 /// Starts the command in this process group, so that it has the terminal as it would without `palisade`.
-fn spawn(words: &[OsString], context: &Path) -> io::Result<Child> {
+fn spawn(words: &[OsString], context: &Path, notes: &Notes) -> io::Result<Child> {
     let mut command = Command::new(own_path()?);
     command.args(["exec-child", "--parent", &std::process::id().to_string(), "--"]).args(words);
     for name in variables::of_holds() {
         command.env_remove(name);
     }
-    command.env_remove("PALISADE_ENDPOINTS");
+    command.env_remove("PALISADE_ENDPOINTS").env(notes::VARIABLE, &notes.path);
     command.env("PALISADE_CONTEXT", context).env("PALISADE_TEST_CLUSTER", context).spawn()
 }
 

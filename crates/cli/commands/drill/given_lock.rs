@@ -252,7 +252,8 @@ impl GivenLock<'_> {
     }
 
     async fn start_run(&self, name: &'static str, env: LockEnv) -> Result<(Run<'_>, Claims<'_>), Failure> {
-        let held = [HeldSlot { lock: env.lock.clone(), slot: env.slot, token: env.token }];
+        let held =
+            [HeldSlot { lock: env.lock.clone(), slot: env.slot, token: env.token, is_after_release: false }];
         let claims =
             self.fences.claim(&self.drill.observer, &held, Unprotected::Start).await.map_err(failure)?;
         if let Some(error) = &claims.unprotected {

@@ -2,6 +2,8 @@
 
 mod record;
 
+use std::fs::OpenOptions;
+use std::io::Write;
 use std::ops::Deref;
 
 use palisade_core::mode::Mode;
@@ -115,6 +117,7 @@ async fn run_unless_recorded<T, E>(
 ) -> Result<Option<T>, OnceError<E>> {
     let record = OnceRecord::open(run).await.map_err(OnceError::NotStarted)?;
     if record.contains(key) {
+        note_skip_in_tests(run.guard.lock().as_str(), key);
         return Ok(None);
     }
     run.ensure_held().map_err(|lost| OnceError::NotStarted(lost.into()))?;
@@ -125,4 +128,15 @@ async fn run_unless_recorded<T, E>(
     let unavailable = |_| Err(HoldError::Unavailable { last: "no response".to_owned() }.into());
     recorded.unwrap_or_else(unavailable).map_err(OnceError::NotRecorded)?;
     Ok(Some(value))
+}
+
+/// The tests of one run share their cluster, so a test may find its job done. `palisade dev` prints this file at the end.
+fn note_skip_in_tests(name: &str, key: &str) {
+    let Some(path) = std::env::var_os("PALISADE_TEST_NOTES") else { return };
+    let line = format!(
+        "palisade: in this test run, the job {name} was skipped, because it had already succeeded with the key {key}; \
+         if another test did that, give each test its own key\n"
+    );
+    // The note must not change the result of a test.
+    let _ = OpenOptions::new().append(true).open(path).and_then(|mut file| file.write_all(line.as_bytes()));
 }

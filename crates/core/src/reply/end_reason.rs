@@ -44,6 +44,11 @@ impl EndReason {
         }
     }
 
+    /// Returns whether the holder itself has ended the hold. Its open transactions may then still commit.
+    pub fn is_release(self) -> bool {
+        matches!(self, Self::Released | Self::Cancelled | Self::Closed)
+    }
+
     /// Returns the words that describe this reason in messages for people.
     pub fn words(self) -> &'static str {
         match self {

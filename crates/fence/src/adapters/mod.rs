@@ -62,6 +62,17 @@ pub trait FenceStore<T = ()> {
         step: &Step,
         write: impl FnMut(Option<HighWaterMark>, &mut Self::Data<'_>) -> Result<R, FenceError>,
     ) -> impl Future<Output = Result<R, FenceError>>;
+
+    /// Works like `step`, for a holder whose predecessor has released the lock. A store that ends the transactions of earlier
+    /// holders should give them more time here.
+    fn step_after_release<R>(
+        &self,
+        transaction: T,
+        step: &Step,
+        write: impl FnMut(Option<HighWaterMark>, &mut Self::Data<'_>) -> Result<R, FenceError>,
+    ) -> impl Future<Output = Result<R, FenceError>> {
+        self.step(transaction, step, write)
+    }
 }
 
 /// The return type of the methods of a `Fence<S>`: a result if the store `S` is synchronous, and otherwise the future `F`. `T` is

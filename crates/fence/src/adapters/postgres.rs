@@ -25,6 +25,9 @@ use crate::fence::Fence;
 pub const SCHEMA: &str = include_str!("postgres.sql");
 /// The name of the store in errors.
 const STORE: &str = "the table palisade_marks of the PostgreSQL database";
+const TOKEN: &str = "$4";
+/// With this setting, the open transactions of earlier holders get more time for their commit.
+const TOKEN_AFTER_RELEASE: &str = "set_config('palisade.after_release', $4::text, true)::bigint";
 
 /// The high-water marks of a database. You pass in your own transaction, so the token check commits together with your writes.
 // The private field ensures that only `create` and `open` make this value, so the marks exist.
@@ -66,7 +69,7 @@ impl Fence<PostgresMarks> {
         let change = Change::Admit { act: Act::Write, token: held.token(), floor };
         let step = Step { key: self.key(held.lock(), held.slot()), change };
         let outcome = match checked {
-            Ok(_) => run(transaction, &step, "SELECT palisade_share($1, $2, $3, $4, $5)").await.map(drop),
+            Ok(_) => run(transaction, &step, "palisade_share", TOKEN).await.map(drop),
             Err(error) => Err(error),
         };
         self.record(held, Act::Write, floor, outcome.as_ref().err());
@@ -90,6 +93,15 @@ impl<'a, 't> FenceStore<&'a Transaction<'t>> for PostgresMarks {
     ) -> Result<R, FenceError> {
         write(apply(transaction, step).await?, &mut ())
     }
+
+    async fn step_after_release<R>(
+        &self,
+        transaction: &'a Transaction<'t>,
+        step: &Step,
+        mut write: impl FnMut(Option<HighWaterMark>, &mut ()) -> Result<R, FenceError>,
+    ) -> Result<R, FenceError> {
+        write(run(transaction, step, "palisade_admit", TOKEN_AFTER_RELEASE).await?, &mut ())
+    }
 }
 
 /// Carries out a step, and returns the mark after it.
@@ -97,27 +109,30 @@ pub(crate) async fn apply(
     client: &impl GenericClient,
     step: &Step,
 ) -> Result<Option<HighWaterMark>, FenceError> {
-    run(client, step, "SELECT palisade_admit($1, $2, $3, $4, $5)").await
+    run(client, step, "palisade_admit", TOKEN).await
 }
 
-/// `write_check` is the statement that checks the token of a write.
+/// `write_check` is the function that checks the token of a write, and `token_sql` is its argument for the token.
 async fn run(
     client: &impl GenericClient,
     step: &Step,
     write_check: &str,
+    token_sql: &str,
 ) -> Result<Option<HighWaterMark>, FenceError> {
     let number = |token: Token| token.get().cast_signed();
     let (cluster, lock) = (step.key.cluster.to_string(), step.key.lock.as_str());
     let slot = i64::from(step.key.slot.0);
     let mut values: Vec<(&(dyn ToSql + Sync), Type)> =
         vec![(&cluster, Type::TEXT), (&lock, Type::TEXT), (&slot, Type::INT8)];
+    let call;
     let (sql, numbers) = match step.change {
         Change::Admit { act, token, floor } => {
-            let sql = match act {
-                Act::Claim => "SELECT palisade_claim($1, $2, $3, $4, $5)",
+            let function = match act {
+                Act::Claim => "palisade_claim",
                 Act::Write => write_check,
             };
-            (sql, vec![Some(number(token)), floor.map(number)])
+            call = format!("SELECT {function}($1, $2, $3, {token_sql}, $5)");
+            (call.as_str(), vec![Some(number(token)), floor.map(number)])
         }
         Change::Read => {
             ("SELECT mark FROM palisade_marks WHERE cluster = $1 AND lock = $2 AND slot = $3", vec![])

@@ -17,7 +17,8 @@
 -- gives to each connection of a program, so that the program needs no call. palisade_report_tables is a first step, which only counts
 -- writes without a token.
 --
--- The high-water mark stays locked until the commit, so the next holder waits for you. It ends your session after 1 s.
+-- The high-water mark stays locked until the commit, so the next holder waits for you. It ends your session after 1 s, or
+-- after 30 s if its transaction has set palisade.after_release to its token, because you have released the lock.
 -- With REPEATABLE READ and SERIALIZABLE, a transaction can fail with SQLSTATE 40001. Repeat it: if its token is stale now, it gets
 -- PF412.
 --
@@ -411,19 +412,50 @@ BEGIN
 END
 $$;
 
+CREATE OR REPLACE FUNCTION @home@.palisade_begin_grace(token bigint) RETURNS void LANGUAGE sql AS $$
+	SELECT set_config('palisade.grace_end', CASE WHEN current_setting('palisade.after_release', true) = token::text
+		THEN extract(epoch FROM clock_timestamp() + least('30 s', nullif(current_setting('lock_timeout')::interval, '0') * 2 / 3,
+			nullif(current_setting('statement_timeout')::interval, '0') / 2))::text ELSE '' END, true)
+$$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_grace_left() RETURNS interval LANGUAGE sql AS $$
+	SELECT nullif(greatest(to_timestamp(nullif(current_setting('palisade.grace_end', true), '')::float8) - clock_timestamp(), '0'), '0')
+$$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_spares(session int, tag bigint) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+	second bigint := extract(epoch FROM clock_timestamp());
+	notes pg_catalog.regclass := to_regclass('@home@.palisade_marks_wait');
+	noted bigint := pg_sequence_last_value(notes);
+	waited bigint := second - (noted & 4294967295);
+BEGIN
+	IF @home@.palisade_grace_left() IS NULL
+		OR EXISTS (SELECT FROM pg_stat_get_activity(session) WHERE application_name ~ '^palisade:[0-9a-f]+:[0-9]+$') THEN
+		RETURN false;
+	END IF;
+	IF noted >> 32 = tag THEN
+		RETURN waited < 30;
+	END IF;
+	PERFORM setval(notes, (tag << 32) + second) WHERE (waited BETWEEN 0 AND 60) IS NOT TRUE;
+	RETURN true;
+END
+$$;
+
 CREATE OR REPLACE FUNCTION @home@.palisade_end_stale(marks regclass, high_key int, low_key int, token bigint) RETURNS SETOF int
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	stale int;
+	shown bigint;
 BEGIN
-	FOR stale IN
-		SELECT pid FROM pg_locks
+	FOR stale, shown IN
+		SELECT pid, (max(objid::bigint) FILTER (WHERE objsubid = 2 AND classid = high_key::oid) << 31)
+				+ max(objid::bigint) FILTER (WHERE objsubid = 2 AND classid = low_key::oid) FROM pg_locks
 			WHERE database = (SELECT oid FROM pg_database WHERE datname = current_database()) AND pid <> pg_backend_pid()
 			GROUP BY pid
 			HAVING bool_or(relation IN (SELECT oid FROM @home@.palisade_relations() WHERE relname = 'palisade_marks'))
-				AND (max(objid::bigint) FILTER (WHERE objsubid = 2 AND classid = high_key::oid) << 31)
-					+ max(objid::bigint) FILTER (WHERE objsubid = 2 AND classid = low_key::oid) < token
 	LOOP
+		CONTINUE WHEN (shown < token) IS NOT TRUE;
+		CONTINUE WHEN @home@.palisade_spares(stale, @home@.palisade_tag(low_key::bigint, shown));
 		BEGIN
 			PERFORM @home@.palisade_require_claimer(@home@.palisade_caller());
 			PERFORM pg_terminate_backend(stale);
@@ -470,7 +502,7 @@ BEGIN
 		END;
 		rounds := rounds + 1;
 		wait := CASE WHEN rounds <= 3 THEN '200 ms' ELSE current_setting('deadlock_timeout')::interval + '1 s' END;
-		wait := least(wait, began + patience - clock_timestamp());
+		wait := least(wait, began + patience - clock_timestamp(), @home@.palisade_grace_left());
 	END LOOP;
 END
 $$;
@@ -482,7 +514,8 @@ DECLARE
 	name text;
 	version int := current_setting('server_version_num');
 BEGIN
-	FOR name IN SELECT '@home@.palisade_marks_pace' UNION ALL SELECT format('@home@.palisade_marks_%s_%s', kind, place)
+	FOR name IN SELECT '@home@.palisade_marks_' || unnest('{pace, wait}'::text[])
+		UNION ALL SELECT format('@home@.palisade_marks_%s_%s', kind, place)
 		FROM unnest('{by_id, by_token, closed}'::text[]) AS kind, generate_series(0, 15) AS place
 	LOOP
 		IF to_regclass(name) IS NULL THEN
@@ -637,6 +670,7 @@ BEGIN
 	ELSIF token >= greatest(known, floor, 1) THEN
 		PERFORM @home@.palisade_limit_idle_time(of_lock, @home@.palisade_show_token(key, token));
 		IF known IS DISTINCT FROM token THEN
+			PERFORM @home@.palisade_begin_grace(token);
 			PERFORM @home@.palisade_insist(of_cluster, of_lock, of_slot, token, true);
 		END IF;
 		IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
@@ -988,6 +1022,8 @@ DECLARE
 BEGIN
 	IF strpos(passed, key) > 0 THEN
 		RETURN passed;
+	ELSIF strpos(rule, '"cluster": "7e577e577e577e57') > 0 AND rule::jsonb->'reports' IS NULL THEN
+		RETURN set_config('palisade.passed', passed || @home@.palisade_check_test_write(target, name, level, operation, rule::jsonb), true);
 	ELSIF @home@.palisade_token_for(rule::jsonb) IS NULL THEN
 		IF level = 'STATEMENT' AND @home@.palisade_may_be_cascade(target, operation) THEN
 			RETURN passed;
@@ -1047,7 +1083,8 @@ BEGIN
 	END IF;
 	RETURN rule->'roles' <> '[]' AND NOT EXISTS (
 		SELECT FROM jsonb_array_elements_text(rule->'roles') AS named, CAST(to_regrole(quote_ident(named)) AS oid) AS job
-			WHERE job IS NULL OR @home@.palisade_is_member(session_user, job) OR @home@.palisade_is_member(@home@.palisade_caller(), job));
+			WHERE CASE WHEN job IS NULL THEN NOT @home@.palisade_is_test_database(rule->>'cluster')
+				ELSE @home@.palisade_is_member(session_user, job) OR @home@.palisade_is_member(@home@.palisade_caller(), job) END);
 END
 $$;
 
@@ -1182,8 +1219,15 @@ DECLARE
 	others text;
 	is_foreign boolean;
 BEGIN
-	IF @home@.palisade_is_private(of_cluster) AND @home@.palisade_is_test_write(locks, holds) THEN
-		RETURN;
+	IF @home@.palisade_is_private(of_cluster)
+		AND NOT EXISTS (SELECT FROM @home@.palisade_holds(holds) WHERE NOT @home@.palisade_is_private(cluster)) THEN
+		IF @home@.palisade_has_test_token(locks, holds) THEN
+			RETURN;
+		ELSIF @home@.palisade_is_test_database(of_cluster) THEN
+			PERFORM @home@.palisade_tell_test(format(
+				'writing to %s was accepted without a token; production requires the lock %s for that', target, locks[1]));
+			RETURN;
+		END IF;
 	END IF;
 	SELECT string_agg(DISTINCT lock || CASE WHEN cluster = of_cluster THEN '' ELSE ' of another cluster' END, ', '),
 		bool_or(cluster <> of_cluster) INTO others, is_foreign FROM @home@.palisade_holds(holds);
@@ -1264,11 +1308,46 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_is_private(cluster text) RETURNS boolean LANGUAGE sql IMMUTABLE AS
 $$ SELECT cluster LIKE '7e577e577e577e57%' $$;
 
-CREATE OR REPLACE FUNCTION @home@.palisade_is_test_write(locks text[], holds text) RETURNS boolean LANGUAGE sql STABLE AS $$
-	SELECT bool_and(@home@.palisade_is_private(cluster)) IS NOT FALSE AND (
-			bool_or(@home@.palisade_covers(to_jsonb(locks), lock)) OR current_database() ~* '(^|[^a-z])test(s|ing|db)?([^a-z]|$)')
-		FROM @home@.palisade_holds(holds)
+CREATE OR REPLACE FUNCTION @home@.palisade_is_test_database(cluster text) RETURNS boolean LANGUAGE sql STABLE AS
+$$ SELECT @home@.palisade_is_private(cluster) AND current_database() ~* '(^|[^a-z])test(s|ing|db)?([^a-z]|$)' $$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_tell_test(note text) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+	IF (strpos(current_setting('palisade.told', true), hashtextextended(note, 0)::text) > 0) IS NOT TRUE THEN
+		PERFORM set_config('palisade.told', concat(current_setting('palisade.told', true), hashtextextended(note, 0)::text), true);
+		RAISE INFO 'palisade: in this test run, %', note;
+	END IF;
+END
 $$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_check_test_write(target oid, name name, level text, operation text, rule jsonb) RETURNS text
+LANGUAGE plpgsql AS $$
+DECLARE
+	shared pg_catalog.text := nullif(current_setting('palisade.shared', true), '');
+	is_released boolean := shared = current_setting('palisade.released', true);
+	seen pg_catalog.text := concat('<', hashtextextended(concat(target, rule, current_setting('role'), shared, is_released), 0), '>');
+	token bigint;
+BEGIN
+	IF strpos(current_setting('palisade.passed', true), seen) > 0 THEN
+		RETURN '';
+	END IF;
+	token := @home@.palisade_token_for(rule);
+	IF level = 'STATEMENT' AND @home@.palisade_may_be_cascade(target, operation) THEN
+		RETURN '';
+	ELSIF token IS NULL THEN
+		PERFORM @home@.palisade_check_rule(name::text, rule);
+	END IF;
+	IF is_released AND current_setting('palisade.hold') = '' AND NOT @home@.palisade_is_exempt(rule)
+		AND (token IS NOT NULL OR @home@.palisade_has_test_token(@home@.palisade_texts(rule->'locks'), shared)) THEN
+		PERFORM @home@.palisade_tell_test(format('writing to %s was accepted after the release of the lock %s; %s', name,
+			rule->'locks'->>0, 'production accepts that only in the same transaction as the block'));
+	END IF;
+	RETURN seen;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_has_test_token(locks text[], holds text) RETURNS boolean LANGUAGE sql STABLE AS
+$$ SELECT EXISTS (SELECT FROM @home@.palisade_holds(holds) WHERE @home@.palisade_covers(to_jsonb(locks), lock)) $$;
 
 -- ## Stores the rules
 
@@ -1673,7 +1752,10 @@ DECLARE
 	family oid[] := ARRAY(SELECT @home@.palisade_family(target) FROM unnest(targets) AS target);
 BEGIN
 	PERFORM @home@.palisade_check_arguments(targets, cluster, locks);
-	IF roles IS NULL OR unknown IS NOT NULL THEN
+	IF unknown <> '' AND '' <> ALL (roles) AND @home@.palisade_is_private(cluster) THEN
+		PERFORM @home@.palisade_tell_test(format(
+			'the role %I does not exist, so no test shows which of its writes lack a token; production needs this role', unknown));
+	ELSIF roles IS NULL OR unknown IS NOT NULL THEN
 		RAISE EXCEPTION 'palisade: the role % does not exist', quote_ident(unknown) USING ERRCODE = 'PF400';
 	END IF;
 	targets := ARRAY(SELECT target FROM unnest(targets) AS target
@@ -1741,6 +1823,9 @@ BEGIN
 	PERFORM @home@.palisade_set_counters() WHERE had_rule;
 END
 $$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_unprotect_tables(tables text[]) RETURNS void LANGUAGE sql AS
+$$ SELECT count(@home@.palisade_unprotect(@home@.palisade_find_table(name))) FROM pg_catalog.unnest(tables) AS name $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_set_triggers(targets regclass[], wanted text[], strictly boolean, reports boolean DEFAULT false)
 RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -2250,7 +2335,7 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_has_alias(function name) RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
 	SELECT function ~ ('^palisade_(version|claim|admit|share|fence|fence_tables|protect|unprotect|uninstall|guard|require|stamp|raise'
 		'|end_stale|announce|check_settings|commit_durably|take_over|check_tokens|reject|has_claimed|holds|token|refuse|is_exempt'
-		'|check_rule|report_tables|protect_children|check_connection|check_ddl|watch_ddl|family|add_triggers)$')
+		'|check_rule|report_tables|unprotect_tables|protect_children|check_connection|check_ddl|watch_ddl|family|add_triggers)$')
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_add_aliases(front regnamespace) RETURNS void
@@ -2344,7 +2429,8 @@ DECLARE
 BEGIN
 	FOR old IN SELECT to_regprocedure('@home@.palisade_' || signature) FROM unnest(ARRAY['make_room()', 'describe(oid[], oid[])',
 		'missing(regclass, text[], boolean)', 'repairs(regclass, text[], boolean)', 'set_triggers(regclass[], text[], boolean)',
-		'definition(regclass, "char", boolean, regproc, text[], boolean)', 'check_alter(text, oid[], jsonb)', 'moved_children(jsonb, oid[])'
+		'definition(regclass, "char", boolean, regproc, text[], boolean)', 'check_alter(text, oid[], jsonb)', 'moved_children(jsonb, oid[])',
+		'is_test_write(text[], text)'
 	]) AS signature
 	LOOP
 		CONTINUE WHEN old IS NULL;
@@ -2366,7 +2452,7 @@ CREATE OR REPLACE FUNCTION @home@.palisade_relations()
 RETURNS TABLE (oid oid, relname name, relnamespace oid, relowner oid, relkind "char") LANGUAGE sql STABLE AS $$
 	SELECT oid, relname, relnamespace, relowner, relkind FROM pg_class
 		WHERE (relname = 'palisade_marks' AND relnamespace = ANY (@home@.palisade_schemas()))
-			OR (relname ~ '^palisade_(rules|late_(token|count)_[1-8]|count_[0-9]+_[1-8]|marks_(pace|(by_id|by_token|closed)_[0-9]+))$'
+			OR (relname ~ '^palisade_(rules|late_(token|count)_[1-8]|count_[0-9]+_[1-8]|marks_(pace|wait|(by_id|by_token|closed)_[0-9]+))$'
 				AND relnamespace = '@home@'::regnamespace)
 $$;
 

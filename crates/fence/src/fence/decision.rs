@@ -38,10 +38,12 @@ impl<S> Fence<S> {
                 floor = known;
                 let key = self.key(held.lock(), held.slot());
                 let step = Step { key, change: Change::Admit { act, token: held.token(), floor } };
-                let step = self
-                    .adapter
-                    .step(transaction, &step, |_, data| write(data).inspect_err(|_| write_failed = true));
-                step.await
+                let write = |_, data: &mut S::Data<'_>| write(data).inspect_err(|_| write_failed = true);
+                if held.is_after_release() {
+                    self.adapter.step_after_release(transaction, &step, write).await
+                } else {
+                    self.adapter.step(transaction, &step, write).await
+                }
             }
             Err(error) => Err(error),
         };

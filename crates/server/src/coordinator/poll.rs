@@ -107,9 +107,11 @@ impl Coordinator {
     ) -> Option<v1::BatchGrant> {
         let held = signer::sequencers(table, AcquisitionId { session, number }).into_iter().next()?;
         let (token, slot) = (held.token.get(), held.slot.0);
+        let previous = table.slot_memory(&held.lock, held.slot).and_then(|memory| memory.last.as_ref());
+        let after_release = previous.is_some_and(|previous| previous.ended.is_release());
         let unsigned = Unsigned { part: 0, sequencer: held };
         let sequencer = self.keyring.key().map(|key| to.sign(key.signer(), unsigned)).unwrap_or_default();
-        Some(v1::BatchGrant { number: number.0, index, token, slot, sequencer })
+        Some(v1::BatchGrant { number: number.0, index, token, slot, sequencer, after_release })
     }
 }
 

@@ -3,7 +3,10 @@
 
 use std::sync::Arc;
 
-use palisade_core::ids::LockName;
+use palisade_core::held_lock::{HeldLock, NotHolding};
+use palisade_core::ids::{LockName, Slot};
+use palisade_core::mode::Mode;
+use palisade_core::token::Token;
 use palisade_fence::adapters::postgres::PostgresMarks;
 use palisade_fence::conformance::{SigningCluster, Subject, concurrent_setup, large_values, lost_response};
 use palisade_fence::error::FenceError;
@@ -29,6 +32,65 @@ fn holder_that_freezes_in_its_transaction_cannot_commit() {
         assert!(frozen.commit().await.is_err());
     });
     assert_eq!(subject.lines(), ["new"]);
+}
+
+/// A hold whose predecessor has released the lock.
+struct AfterRelease<H>(H);
+
+impl<H: HeldLock> HeldLock for AfterRelease<H> {
+    fn issuer(&self) -> Option<&str> {
+        self.0.issuer()
+    }
+
+    fn lock(&self) -> &LockName {
+        self.0.lock()
+    }
+
+    fn slot(&self) -> Slot {
+        self.0.slot()
+    }
+
+    fn mode(&self) -> Mode {
+        self.0.mode()
+    }
+
+    fn token(&self) -> Token {
+        self.0.token()
+    }
+
+    fn sequencer(&self) -> Option<&str> {
+        self.0.sequencer()
+    }
+
+    fn is_after_release(&self) -> bool {
+        true
+    }
+
+    fn check(&self) -> Result<(), NotHolding> {
+        self.0.check()
+    }
+
+    fn rejected(&self, lowest_accepted: Token) {
+        self.0.rejected(lowest_accepted);
+    }
+}
+
+#[test]
+fn holder_that_has_released_gets_time_to_commit() {
+    let (cluster, subject) = setup();
+    subject.run(async |next| {
+        let mut client = connect(subject.server.folder.path(), &subject.schema).await;
+        let released = client.transaction().await.unwrap();
+        subject.fence.admit_in(&released, &cluster.exclusive("a", 34)).await.unwrap();
+        released.execute(INSERT, &[&"old"]).await.unwrap();
+        let transaction = next.transaction().await.unwrap();
+        let held = AfterRelease(cluster.exclusive("a", 41));
+        let slow_commit = released.batch_execute("SELECT pg_sleep(2); COMMIT");
+        let (committed, admitted) = tokio::join!(slow_commit, subject.fence.admit_in(&transaction, &held));
+        committed.unwrap();
+        admitted.unwrap();
+    });
+    assert_eq!(subject.lines(), ["old"]);
 }
 
 #[test]

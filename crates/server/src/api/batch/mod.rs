@@ -139,8 +139,11 @@ fn add(response: &mut v1::BatchResponse, answer: v1::Response) {
     let index = answer.index;
     match answer.result {
         Some(ResponseBody::Acquire(v1::Grant { number, parts, .. })) => {
-            let v1::GrantedPart { token, slot, sequencer, .. } = parts.into_iter().next().unwrap_or_default();
-            response.granted.push(v1::BatchGrant { number, index, token, slot, sequencer });
+            let v1::GrantedPart { token, slot, sequencer, previous, .. } =
+                parts.into_iter().next().unwrap_or_default();
+            let ended = previous.and_then(|previous| convert::common::ended_from(previous.ended));
+            let after_release = ended.is_some_and(EndReason::is_release);
+            response.granted.push(v1::BatchGrant { number, index, token, slot, sequencer, after_release });
         }
         Some(ResponseBody::Queued(queued)) => {
             response.queued.push(v1::BatchWait { number: queued.number, index })

@@ -7,9 +7,9 @@ import math
 import os
 import socket
 import sys
-import time
 import weakref
 
+from ._clock import monotonic
 from ._engine import Watch, engine
 from ._errors import LockLost, LockTimeout, PalisadeError
 from ._held import Held
@@ -68,7 +68,7 @@ class Acquisition:
         self._timer: asyncio.TimerHandle | None = None
         self._watch: Watch | None = None
         self._is_ending = False
-        self.began = time.monotonic()
+        self.began = monotonic()
         self.deadline = math.inf if timeout is None else self.began + timeout + OVERTIME_SECONDS
         self.engine = engine()
         # The event loop without which the caller can't continue. Set it before `start`.

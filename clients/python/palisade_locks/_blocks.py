@@ -3,13 +3,13 @@
 import contextlib
 import inspect
 import math
-import time
 import traceback
 import weakref
 from dataclasses import dataclass
 from types import FrameType
 
 from ._acquisition import Acquisition
+from ._clock import monotonic
 from ._errors import PalisadeError
 from ._held import Held
 from ._threads import new_mutex
@@ -133,7 +133,7 @@ class Acquired:
                 ended.append(block)
                 del self._blocks[block.owner]
             if not caller and block.owner is owner:
-                self._competitors[owner] = time.monotonic()
+                self._competitors[owner] = monotonic()
             if self._unmatched and self._unmatched >= len(self._blocks):
                 ended.extend(self._blocks.values())
                 self._blocks.clear()

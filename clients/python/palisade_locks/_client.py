@@ -4,7 +4,6 @@ import functools
 import inspect
 import os
 import threading
-import time
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
@@ -12,6 +11,7 @@ from typing import Any, Generic, TypeVar
 from . import _context
 from ._acquisition import Sessions
 from ._check import CheckResult, Mode, check
+from ._clock import monotonic
 from ._engine import engine, prepare_for_fork
 from ._errors import PalisadeError
 from ._held import Shard
@@ -224,14 +224,14 @@ class AsyncClient(BaseClient[AsyncLock]):
 
 def _call(work: Coroutine[Any, Any, T]) -> T:
     outcome = engine().submit(work)
-    outcome.wait(time.monotonic() + CALLER_SECONDS)
+    outcome.wait(monotonic() + CALLER_SECONDS)
     prepare_for_fork()
     return outcome.get()
 
 
 async def _call_async(work: Coroutine[Any, Any, T]) -> T:
     outcome = engine().submit(work)
-    await outcome.wait_async(time.monotonic() + CALLER_SECONDS)
+    await outcome.wait_async(monotonic() + CALLER_SECONDS)
     prepare_for_fork()
     return outcome.get()
 

@@ -16,12 +16,12 @@ import select
 import selectors
 import socket
 import threading
-import time
 import weakref
 from collections import deque
 from collections.abc import Callable, Coroutine
 from typing import Any, Protocol, TypeVar
 
+from ._clock import monotonic
 from ._context import Context
 from ._http import Pool
 from ._log import log
@@ -51,10 +51,17 @@ class Watch(weakref.ref[object]):
     work: Callable[[], None]
 
 
+class RealTimeLoop(asyncio.SelectorEventLoop):
+    """Its timers renew the leases, so they must not follow a clock that a test has replaced."""
+
+    def time(self) -> float:
+        return monotonic()
+
+
 class Engine:
     def __init__(self) -> None:
         self._pid = os.getpid()
-        self.loop = asyncio.SelectorEventLoop(_new_selector())
+        self.loop = RealTimeLoop(_new_selector())
         self.pool = Pool()
         # One function for each session. `drain` calls them at exit, so that the waiters leave their queues.
         self.wait_cancelers: set[Callable[[], None]] = set()
@@ -129,7 +136,7 @@ class Engine:
     def stop_if_idle(self) -> None:
         """Ends the thread unless a session or a report needs it, and waits for that."""
         is_stopping = self.submit(self._stop_if_idle())
-        deadline = time.monotonic() + TIDY_SECONDS
+        deadline = monotonic() + TIDY_SECONDS
         if is_stopping.wait(deadline) and is_stopping.get():
             self._stopped.wait(deadline)
 
@@ -276,7 +283,7 @@ def _reset_in_child() -> None:
 def _drain() -> None:
     current = _current
     if current and not current.is_inherited and not current._is_idle():
-        current.submit(current.drain()).wait(time.monotonic() + EXIT_SECONDS)
+        current.submit(current.drain()).wait(monotonic() + EXIT_SECONDS)
     log.flush()
 
 

@@ -19,6 +19,8 @@ from ._threads import Work, start_thread
 WATCH_SECONDS = 0.1
 # These nodes get only reports, so the TTL only sets their timeouts.
 TTL_SECONDS = 10.0
+# With these values of PALISADE_PREVIOUS_ENDED, the previous holder has ended its hold itself.
+RELEASES = ("released", "closed", "cancelled")
 
 
 class EnvironmentHeld(Held):
@@ -35,7 +37,12 @@ class EnvironmentHeld(Held):
         self._file = file
         self._state = HoldState(sequencer)
         self._claims = {}
+        self._is_after_release = os.environ.get("PALISADE_PREVIOUS_ENDED") in RELEASES
         self._nodes = Nodes(_context.find(None, None), TTL_SECONDS)
+
+    @property
+    def _is_inherited(self) -> bool:
+        return False
 
     def _latest_sequencer(self) -> str:
         """After a rotation of the cluster key, the file has the same claims with a new signature. It may be of another lock."""

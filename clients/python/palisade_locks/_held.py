@@ -60,6 +60,8 @@ class Held:
         self._engine, self._local_lease = engine(), lease
         self._state = HoldState(grant["sequencer"])
         self._nodes = nodes
+        # Whether the previous holder has released the lock. A claim then waits longer for its commit.
+        self._is_after_release = bool(grant.get("after_release"))
         # The databases that `attach` has claimed for this hold.
         self._claims: dict[object, Any] = {}
         # The engine watches this object, to notice that the application can no longer reach the lock.
@@ -67,6 +69,15 @@ class Held:
 
     def __repr__(self) -> str:
         return f"Held(name={self.name!r}, token={self.token}, slot={self.slot})"
+
+    def __copy__(self) -> Self:
+        held = object.__new__(type(self))
+        vars(held).update(vars(self))
+        return held
+
+    def __reduce__(self) -> str:
+        advice = "send `held.token` or `held.sequencer`, or give the task to the pool inside the block of `attach`"
+        raise TypeError(f"a held lock cannot be pickled, because only this process renews it; {advice}")
 
     @property
     def sequencer(self) -> str:
@@ -94,9 +105,14 @@ class Held:
         return read_hold(name)
 
     @property
+    def _is_inherited(self) -> bool:
+        """Whether the lock belongs to a parent process."""
+        return self._engine.is_inherited
+
+    @property
     def remaining(self) -> float:
         """The seconds for which you can rely on the lock without another renewal. It is 0 after a loss or the release."""
-        if self._engine.is_inherited:
+        if self._is_inherited:
             return 0.0
         state = self._state
         with state.mutex:
@@ -112,7 +128,7 @@ class Held:
 
     def check(self) -> None:
         """Raises `LockLost` unless you hold the lock. It reads the clock, so it is correct right after a freeze."""
-        if self._engine.is_inherited:
+        if self._is_inherited:
             raise LockLost("FORKED", f"{self.name} belongs to the parent process", "Acquire the lock after the fork.")
         if not self.remaining:
             self._raise_loss()
@@ -132,12 +148,12 @@ class Held:
 
     def _with_anchor(self, anchor: object) -> Self:
         """Returns a copy for the application."""
-        held = object.__new__(type(self))
-        vars(held).update(vars(self), _anchor=anchor)
+        held = self.__copy__()
+        held._anchor = anchor
         return held
 
     def _when_lost(self, listener: Work) -> None:
-        if not self._engine.is_inherited:
+        if not self._is_inherited:
             with self._state.mutex:
                 if not self._state.loss:
                     self._state.listeners.append(listener)
@@ -146,6 +162,10 @@ class Held:
 
     def _lose(self, loss: LockLost) -> None:
         state = self._state
+        # The listeners belong to the parent, and the thread that had the mutex at the fork is gone.
+        if self._is_inherited:
+            state.loss = state.loss or loss
+            return
         with state.mutex:
             if not state.is_released:
                 state.loss = state.loss or loss

@@ -4,11 +4,11 @@ import asyncio
 import contextlib
 import json
 import socket
-import time
 import weakref
 from dataclasses import dataclass, field
 from typing import Any
 
+from ._clock import monotonic
 from ._context import Context
 from ._framing import read_message
 from ._threads import run_in_thread, unpatched
@@ -28,7 +28,7 @@ class Connection:
     context: Context
     reader: asyncio.StreamReader
     writer: asyncio.StreamWriter
-    last_used: float = field(default_factory=time.monotonic)
+    last_used: float = field(default_factory=monotonic)
     # A poll that waits has its own connection. If the process runs out of files, it can't take that of the renewals.
     is_poll: bool = False
 
@@ -48,7 +48,7 @@ class Connection:
             raise ValueError("the headers of the response are too long") from None
 
     def is_usable(self) -> bool:
-        return not (self.reader.at_eof() or self.writer.is_closing() or time.monotonic() - self.last_used > IDLE_SECONDS_MAX)
+        return not (self.reader.at_eof() or self.writer.is_closing() or monotonic() - self.last_used > IDLE_SECONDS_MAX)
 
     def close(self) -> None:
         # Abort the connection. A regular TLS shutdown waits for the node's reply, which a frozen node never sends.
@@ -63,7 +63,7 @@ class Connection:
         # After status 413, the server may not have read the whole request.
         if not message.is_reusable or message.status == 413:
             self.close()
-        self.last_used = time.monotonic()
+        self.last_used = monotonic()
         return message.status, parse_body(operation, message.status, message.body)
 
 

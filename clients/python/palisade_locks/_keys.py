@@ -5,10 +5,10 @@ import contextlib
 import json
 import math
 import re
-import time
 from dataclasses import dataclass
 from typing import Any, Self
 
+from ._clock import monotonic
 from ._errors import PalisadeError
 from ._log import log
 from ._nodes import Link
@@ -82,7 +82,7 @@ class Keys:
         self._fetch: asyncio.Task[None] | None = None
 
     def is_refresh_due(self, unverified: Unverified) -> bool:
-        now = time.monotonic()
+        now = monotonic()
         is_needed = unverified.header["kid"] not in self.by_id or now - self._fetched_at > AGE_SECONDS_MAX
         return self._asked is not self._nodes.nodes or (is_needed and now - self._tried_at > FETCH_PAUSE_SECONDS)
 
@@ -100,9 +100,9 @@ class Keys:
     async def _fetch_keys(self) -> None:
         try:
             self.by_id = usable_keys(json.loads((await self._nodes.ask("get_keys", {}))["jwks"]))
-            self._fetched_at = self._tried_at = time.monotonic()
+            self._fetched_at = self._tried_at = monotonic()
         except (PalisadeError, ValueError, KeyError) as error:
-            self._tried_at = time.monotonic()
+            self._tried_at = monotonic()
             log.warning("could not fetch the public keys of the cluster: %s", error)
         self._asked = self._nodes.nodes
 

@@ -10,7 +10,6 @@ import functools
 import inspect
 import sys
 import threading
-import time
 import weakref
 from collections.abc import Awaitable, Callable, Coroutine
 from contextvars import ContextVar
@@ -19,6 +18,7 @@ from typing import Any, ParamSpec, TypeVar
 
 from ._acquisition import Acquisition, Sessions
 from ._blocks import Acquired, Block, Entered, scope_of
+from ._clock import monotonic
 from ._engine import prepare_for_fork
 from ._errors import LockLost, LockTimeout
 from ._guard import guarded, take_guard
@@ -156,7 +156,7 @@ class Lock(BaseLock):
 
     def _exit(self, blocks: list[Block]) -> LockLost | None:
         own = _end(blocks)
-        deadline = time.monotonic() + CALLER_SECONDS
+        deadline = monotonic() + CALLER_SECONDS
         for block in own:
             if not block.held._loss:
                 block.acquisition.ended.wait(deadline)
@@ -323,7 +323,7 @@ def _end(blocks: list[Block]) -> list[Block]:
 
 
 async def _released(blocks: list[Block]) -> LockLost | None:
-    deadline = time.monotonic() + CALLER_SECONDS
+    deadline = monotonic() + CALLER_SECONDS
     for block in blocks:
         if not block.held._loss:
             await block.acquisition.ended.wait_async(deadline)
@@ -340,7 +340,7 @@ def _first_loss(blocks: list[Block]) -> LockLost | None:
 
 
 def _cleanup_deadline(acquisition: Acquisition) -> float:
-    return min(acquisition.deadline, time.monotonic() + CLEANUP_SECONDS)
+    return min(acquisition.deadline, monotonic() + CLEANUP_SECONDS)
 
 
 def _checked_timeout(timeout: Seconds) -> float:

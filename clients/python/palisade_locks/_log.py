@@ -7,10 +7,10 @@ import contextlib
 import logging
 import os
 import sys
-import time
 import warnings
 from collections import deque
 
+from ._clock import monotonic
 from ._outcome import Outcome
 from ._threads import Work, new_mutex, run_in_thread
 
@@ -76,7 +76,7 @@ class BackgroundLog:
         if worker.is_running:
             done: Outcome[None] = Outcome()
             worker.add(lambda: done.succeed(None))
-            done.wait(time.monotonic() + EXIT_SECONDS)
+            done.wait(monotonic() + EXIT_SECONDS)
 
     def _own_worker(self) -> Worker:
         if self._worker.pid != os.getpid():

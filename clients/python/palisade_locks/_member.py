@@ -7,12 +7,12 @@ Start reading at `Member._balance`.
 
 import asyncio
 import contextlib
-import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import cast
 
 from ._acquisition import Acquisition, Sessions
+from ._clock import monotonic
 from ._engine import engine
 from ._errors import LockLost, LockTimeout, PalisadeError
 from ._failures import Failures, Rests, WorkEnd
@@ -134,17 +134,17 @@ class Member:
             await self._sleep()
 
     async def _sleep(self) -> None:
-        deadline = time.monotonic() + INTERVAL_SECONDS
-        while not self._must_leave and time.monotonic() < deadline:
+        deadline = monotonic() + INTERVAL_SECONDS
+        while not self._must_leave and monotonic() < deadline:
             await self._wait_for_change()
 
     async def _rest(self) -> None:
         """Stays out of the group for a while, or until it has no members."""
-        seconds = self._rests.begin(time.monotonic())
+        seconds = self._rests.begin(monotonic())
         log.warning("all work of this member fails, so it leaves %s for %d s", self._group.name, seconds)
-        deadline = time.monotonic() + seconds
+        deadline = monotonic() + seconds
         self._is_failing = False
-        while not self._must_leave and time.monotonic() < deadline:
+        while not self._must_leave and monotonic() < deadline:
             with contextlib.suppress(PalisadeError):
                 if not self._group.seats_of(await self._read("members")):
                     return
@@ -201,8 +201,8 @@ class Member:
 
     async def _look(self, roster: Roster, session_key: str) -> None:
         """Reads the group, and sets the target of this member."""
-        sent = time.monotonic()
-        roster.update(self._group.seats_of(await self._read("members")), sent, time.monotonic())
+        sent = monotonic()
+        roster.update(self._group.seats_of(await self._read("members")), sent, monotonic())
         if roster.must_prove_life:
             # If this fails, the others wait for the next regular renewal.
             with contextlib.suppress(PalisadeError, TimeoutError):
@@ -227,7 +227,7 @@ class Member:
             work = self._start_work(shard)
             work.when_done(self._wake)
             self._failures.newest_grant = max(self._failures.newest_grant, shard.token)
-            self._owned.append(Owned(acquisition, shard, work, time.monotonic()))
+            self._owned.append(Owned(acquisition, shard, work, monotonic()))
 
     def _keeps_failed(self, owned: Owned, now: float) -> bool:
         if now >= owned.began + FAILED_HOLD_SECONDS or owned.work.get() != "failed" or owned.shard.leaving:
@@ -250,7 +250,7 @@ class Member:
 
     def _balance(self) -> None:
         """Releases the shards whose work has ended, asks for the surplus ones back, and requests the missing ones."""
-        now = time.monotonic()
+        now = monotonic()
         self._release_ended_work(now)
         kept = 0
         for owned in self._owned:
@@ -287,7 +287,7 @@ class Member:
         acquisition.end()
 
     def _note(self, error: PalisadeError) -> None:
-        self._paused_until = max(self._paused_until, time.monotonic() + INTERVAL_SECONDS)
+        self._paused_until = max(self._paused_until, monotonic() + INTERVAL_SECONDS)
         if error.name in REFUSALS:
             self._refusal = error
 

@@ -1,8 +1,8 @@
 """Keeps the list of nodes: the endpoints of the context, and the addresses that the cluster has named."""
 
 import math
-import time
 
+from ._clock import monotonic
 from ._http import Document
 
 # Limits the addresses that the client takes from the cluster.
@@ -29,7 +29,7 @@ class Members:
     def learn(self, named: Document) -> None:
         """Prefers the leader only if that is a configured endpoint, because other addresses may be unreachable from here."""
         self.learned = tuple(member for member in named["members"] if member not in self.configured)[:LEARNED_MAX]
-        is_due = named["leader"] != self._leader or time.monotonic() - self._followed_at > FOLLOW_SECONDS
+        is_due = named["leader"] != self._leader or monotonic() - self._followed_at > FOLLOW_SECONDS
         self._leader, self.token_base = named["leader"], named["token_base"]
         if is_due and self._leader in self.configured:
-            self.preferred, self._followed_at = self._leader, time.monotonic()
+            self.preferred, self._followed_at = self._leader, monotonic()

@@ -13,10 +13,10 @@ import asyncio
 import itertools
 import json
 import ssl
-import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from ._clock import monotonic
 from ._context import Context
 from ._engine import add_user, engine
 from ._errors import LockLost, LockTimeout, PalisadeError
@@ -108,7 +108,7 @@ class Copy:
     """One attempt to send the request of a `Call` to one node."""
 
     endpoint: str
-    began: float = field(default_factory=time.monotonic)
+    began: float = field(default_factory=monotonic)
     is_sent: bool = False
     # The call no longer needs this copy, because it got another response or was canceled.
     is_abandoned: bool = False
@@ -162,8 +162,8 @@ class Call:
                         self._nodes.members.learn(addresses)
                     return response
                 if self._has_failed_everywhere():
-                    self._failing_since = self._failing_since or time.monotonic()
-                    if time.monotonic() - self._failing_since > REFUSED_SECONDS:
+                    self._failing_since = self._failing_since or monotonic()
+                    if monotonic() - self._failing_since > REFUSED_SECONDS:
                         self._give_up_or_warn()
                 await asyncio.sleep(pause)
                 pause = min(pause + 0.025, 0.25)
@@ -223,11 +223,11 @@ class Call:
             # Behind a load balancer, all learned addresses may be silent. They must not use up the lease.
             if newest.endpoint in self._learned and newest.endpoint != self._endpoints[0] and self._is_idempotent:
                 limit = min(limit, 2) / 4
-            left = newest.began + limit - time.monotonic()
+            left = newest.began + limit - monotonic()
             if left <= 0 or not self._copies:
                 return None
             # A poll gets no response while it waits. After 1 s without an error, assume that its node works again.
-            if self._is_poll and newest.is_sent and time.monotonic() - newest.began >= 1:
+            if self._is_poll and newest.is_sent and monotonic() - newest.began >= 1:
                 self._errors.pop(newest.endpoint, None)
             done, _ = await asyncio.wait(self._copies, timeout=min(left, 1), return_when=asyncio.FIRST_COMPLETED)
             ended = [(self._copies.pop(task), task.result()) for task in done]
@@ -271,7 +271,7 @@ class Call:
     def _note_error(self, copy: Copy, error: PalisadeError) -> None:
         self._errors[copy.endpoint] = error
         self._is_last_error_denial = error.name in ("UNAUTHENTICATED", "TLS_FAILED")
-        if self._is_poll and copy.is_sent and time.monotonic() - copy.began >= ACCEPTED_SECONDS:
+        if self._is_poll and copy.is_sent and monotonic() - copy.began >= ACCEPTED_SECONDS:
             self._failing_since = None
 
     async def _connect(self, copy: Copy, *, may_reuse: bool) -> Connection:

@@ -3,16 +3,16 @@
 import asyncio
 import sys
 import threading
-import time
 import weakref
 from collections.abc import Coroutine
 from dataclasses import dataclass
 from types import FrameType
 from typing import Any
 
-from . import _record
+from . import _record, _test_run
 from ._acquisition import Acquisition
 from ._blocks import Block
+from ._clock import monotonic
 from ._errors import LockLost, PalisadeError
 from ._guard import guarded, take_guard
 from ._held import Held
@@ -94,7 +94,7 @@ class BaseOnce:
     def _read(self, block: Block) -> tuple[Outcome[list[str]], float]:
         """Starts to read the record. It also returns a deadline, because the caller's timeout includes this."""
         acquisition = block.acquisition
-        deadline = min(acquisition.deadline, time.monotonic() + 2 * CALLER_SECONDS)
+        deadline = min(acquisition.deadline, monotonic() + 2 * CALLER_SECONDS)
         return acquisition.engine.submit(_read_keys(acquisition, block.held.name, block.held.token)), deadline
 
     def _run_of(self, block: Block, keys: Outcome[list[str]]) -> Run:
@@ -103,6 +103,8 @@ class BaseOnce:
         done_keys = keys.get()
         block.held.check()
         block.done_keys = None if self._key in done_keys else done_keys
+        if block.done_keys is None:
+            _test_run.tell_skip(block.held.name, self._key)
         block.held._state.job = Job()
         return Run(f"{block.held.name}:{self._key}", None if block.done_keys is None else block.held)
 

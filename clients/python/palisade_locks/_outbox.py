@@ -6,10 +6,10 @@ _decisions.py says what happens to each request afterwards, and this module carr
 import asyncio
 import itertools
 import json
-import time
 from collections import deque
 from typing import NamedTuple
 
+from ._clock import monotonic
 from ._decisions import Kind, Result, decide, is_stuck
 from ._errors import LockLost, PalisadeError
 from ._held import STOP_ADVICE
@@ -97,7 +97,7 @@ class Outbox:
             self._is_sending = False
 
     def _take(self) -> Batch:
-        if self._resting and time.monotonic() >= self._resting_until:
+        if self._resting and monotonic() >= self._resting_until:
             self._releases.extend(self._resting)
             self._resting.clear()
         count = min(len(self._releases), RELEASES_MAX, self._limit)
@@ -224,7 +224,7 @@ class Outbox:
             request.finish()
             return
         session = self._session
-        request.failing_since = request.failing_since or time.monotonic()
+        request.failing_since = request.failing_since or monotonic()
         stuck = is_stuck(session.nodes.ttl, request.failing_since, session.renewal.sent.monotonic)
         decision = decide("release", failure.result, session_over=session.is_over, stuck=stuck)
         if decision in ("report", "fail", "give up") and request.held and not request.is_finished:
@@ -242,5 +242,5 @@ class Outbox:
 
     def _rest(self, request: Request) -> None:
         if not self._resting:
-            self._resting_until = time.monotonic() + RETRY_SECONDS
+            self._resting_until = monotonic() + RETRY_SECONDS
         self._resting.append(request)

@@ -8,9 +8,9 @@ import asyncio
 import contextlib
 import math
 import sys
-import time
 from typing import Generic, TypeVar, cast
 
+from ._clock import monotonic
 from ._errors import PalisadeError
 from ._threads import Work, new_gate
 
@@ -21,7 +21,7 @@ SLICE_SECONDS = 3600
 
 
 class Outcome(Generic[T]):
-    """One thread sets the result, and the first result counts. A `deadline` is a time of `time.monotonic`."""
+    """One thread sets the result, and the first result counts. A `deadline` is a time of `_clock.monotonic`."""
 
     __slots__ = ("is_done", "error", "_value", "_listeners")
 
@@ -64,28 +64,24 @@ class Outcome(Generic[T]):
             return self.is_done
         open_gate, wait_at_gate = new_gate()
         self._listeners.append(open_gate)
-        while not self.is_done and (left := deadline - time.monotonic()) > 0:
+        while not self.is_done and (left := deadline - monotonic()) > 0:
             wait_at_gate(min(left, SLICE_SECONDS))
         return self.is_done
 
     async def wait_async(self, deadline: float = math.inf) -> bool:
         """Works like `wait`. Canceling the caller doesn't affect the result."""
         loop = asyncio.get_running_loop()
-        woken = loop.create_future()
-
-        def wake() -> None:
-            if not woken.done():
-                woken.set_result(None)
-
-        self._listeners.append(lambda: loop.call_soon_threadsafe(wake))
-        if self.is_done or sys.is_finalizing():
-            return self.is_done
-        timer = loop.call_later(deadline - time.monotonic(), wake) if deadline < math.inf else None
-        try:
-            await woken
-        finally:
-            if timer:
-                timer.cancel()
+        woken = asyncio.Event()
+        self._listeners.append(lambda: loop.call_soon_threadsafe(woken.set))
+        # If a test moves the clock of this loop, the timer comes early.
+        while not (self.is_done or sys.is_finalizing()) and (left := deadline - monotonic()) > 0:
+            timer = loop.call_later(left, woken.set) if deadline < math.inf else None
+            try:
+                await woken.wait()
+            finally:
+                if timer:
+                    timer.cancel()
+            woken.clear()
         return self.is_done
 
     def _finish(self) -> None:

@@ -1,11 +1,11 @@
 """Keeps the lock of a `once` block whose work isn't committed yet, and records the run at the commit."""
 
-import time
 import weakref
 
 from . import _record
 from ._acquisition import Acquisition, Sessions
 from ._blocks import Block
+from ._clock import monotonic
 from ._errors import PalisadeError
 from ._held import Held
 from ._log import log
@@ -25,7 +25,7 @@ _pending: "weakref.WeakValueDictionary[tuple[object, ...], PendingRuns]" = weakr
 
 
 def recording_deadline() -> float:
-    return time.monotonic() + RECORDING_SECONDS + CALLER_SECONDS
+    return monotonic() + RECORDING_SECONDS + CALLER_SECONDS
 
 
 def pending_of(owner: object, sessions: Sessions, name: str) -> "PendingRuns | None":
@@ -94,4 +94,4 @@ class PendingRuns:
             log.error("could not record that %s has run for %r, so it may run again: %s", self.held.name, keys[-1], error.detail)
         finally:
             self._acquisition.end()
-        await self._acquisition.ended.wait_async(time.monotonic() + CALLER_SECONDS)
+        await self._acquisition.ended.wait_async(monotonic() + CALLER_SECONDS)

@@ -39,7 +39,7 @@ class Request:
     limit: Lease | None = None
     limit_timer: asyncio.TimerHandle | None = None
     is_released: bool = False
-    # When the release first failed, in `time.monotonic`. It is 0 before.
+    # When the release first failed, in `_clock.monotonic`. It is 0 before.
     failing_since: float = 0
     is_finished: bool = False
     _on_finished: Callable[[LockLost | None], None] | None = None

@@ -3,16 +3,13 @@
 The clients in all languages follow the same rules, and test them with clients/vectors.json.
 """
 
-import time
 from datetime import timedelta
 from typing import Literal, NamedTuple, Self
 
+from . import _clock
+
 Action = Literal["done", "another node", "timeout", "lost", "error"]
 Seconds = float | timedelta
-
-
-# The boot clock also counts the time in which the machine is suspended. Other systems have only the wall clock for that.
-_OVERALL_CLOCK: int | None = getattr(time, "CLOCK_BOOTTIME", None)
 
 
 class Moment(NamedTuple):
@@ -23,7 +20,7 @@ class Moment(NamedTuple):
 
     @classmethod
     def now(cls) -> Self:
-        return cls(time.monotonic(), time.time() if _OVERALL_CLOCK is None else time.clock_gettime(_OVERALL_CLOCK))
+        return cls(_clock.monotonic(), _clock.overall())
 
     def since(self, earlier: Self) -> float:
         """Returns the elapsed time on the clock that has advanced more, so that a lease ends early rather than late."""

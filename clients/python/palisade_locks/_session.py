@@ -4,8 +4,8 @@ _outbox.py sends the session's requests, and _poller.py renews its lease and wai
 """
 
 import secrets
-import time
 
+from ._clock import monotonic
 from ._engine import engine
 from ._errors import LockLost, LockTimeout, PalisadeError
 from ._held import STOP_ADVICE, Held, hold_max_loss
@@ -39,7 +39,7 @@ class Session:
         self.must_expire = False
         self._lingers = was_busy and nodes.ttl <= LINGER_TTL_MAX and not will_fork_in_c()
         self.last_number = self._holds = 0
-        self._used_at = time.monotonic()
+        self._used_at = monotonic()
         # The grants that wait for a renewal, because too little of the lease is left.
         self._delayed: list[Request] = []
         # The numbers that waited or held at the log entry `_active_at`.
@@ -52,7 +52,7 @@ class Session:
         self.engine.wait_cancelers.add(self._leave_queues)
 
     def was_just_used(self) -> bool:
-        return time.monotonic() - self._used_at < LINGER_SECONDS
+        return monotonic() - self._used_at < LINGER_SECONDS
 
     def should_close(self) -> bool:
         return not self.requests and not self.is_over and not (self._lingers and self.was_just_used())
@@ -212,7 +212,7 @@ class Session:
                 request.limit_timer.cancel()
             self.waiters.discard(request)
             self._holds -= request.held is not None
-            self._used_at = time.monotonic()
+            self._used_at = monotonic()
 
     def _tick(self) -> None:
         self._timer = self.engine.loop.call_later(TICK_SECONDS, self._tick)

@@ -3,10 +3,10 @@
 import asyncio
 import contextlib
 import threading
-import time
 import traceback
 from collections.abc import Awaitable, Callable, Iterator
 
+from ._clock import monotonic
 from ._engine import engine
 from ._errors import LockLost
 from ._failures import WorkEnd
@@ -62,7 +62,7 @@ def run_in_threads(create: Callable[[Starter], Member], work: Callable[[Shard], 
     try:
         running = engine().submit(member.run())
         while not running.is_done and not (stop and stop.is_set()):
-            running.wait(time.monotonic() + STOP_CHECK_SECONDS)
+            running.wait(monotonic() + STOP_CHECK_SECONDS)
     finally:
         member.leave()
         if running:

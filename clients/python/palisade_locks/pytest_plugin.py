@@ -2,12 +2,14 @@
 
 import contextlib
 import os
+import tempfile
+import warnings
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from . import _context
+from . import _context, _test_run
 from ._engine import users
 from ._nodes import Link, Nodes
 from .testing import LocalCluster, _cluster
@@ -29,7 +31,27 @@ def _palisade_session_cluster(request: pytest.FixtureRequest) -> Iterator[None]:
             # Without the program, only the tests that ask for a cluster should fail.
             with contextlib.suppress(RuntimeError):
                 stack.enter_context(_only_cluster(patch))
+                stack.enter_context(_notes_in_summary(patch, request.config))
+        if _test_run.is_running():
+            # The tests may write to a protected table without any import of the fence.
+            from .fence._notices import listen_in_tests
+
+            listen_in_tests()
         yield
+
+
+@contextlib.contextmanager
+def _notes_in_summary(patch: pytest.MonkeyPatch, config: pytest.Config) -> Iterator[None]:
+    """Shows the notes among pytest's warnings. They skip its filters, which could turn them into errors."""
+    with tempfile.TemporaryDirectory(prefix="palisade-") as folder:
+        notes = Path(folder, "notes")
+        notes.touch()
+        patch.setenv("PALISADE_TEST_NOTES", str(notes))
+        yield
+        for line in sorted(set(notes.read_text("utf-8").splitlines())):
+            message = warnings.WarningMessage(UserWarning(line), UserWarning, "palisade", 0)
+            arguments = {"warning_message": message, "when": "runtest", "nodeid": "", "location": None}
+            config.hook.pytest_warning_recorded.call_historic(kwargs=arguments)
 
 
 @contextlib.contextmanager

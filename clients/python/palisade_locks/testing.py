@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from ._clock import monotonic
 from ._context import local_contexts
 
 __all__ = ["LocalCluster", "local_cluster"]
@@ -60,8 +61,8 @@ def _cluster() -> Iterator[LocalCluster]:
         log = Path(folder, "log")
         for arguments, context in _attempts(log):
             with _run([program, "dev", *arguments], log) as process:
-                deadline = time.monotonic() + START_SECONDS
-                while process.poll() is None and not context.exists() and time.monotonic() < deadline:
+                deadline = monotonic() + START_SECONDS
+                while process.poll() is None and not context.exists() and monotonic() < deadline:
                     time.sleep(0.02)
                 if context.exists():
                     yield LocalCluster(context.resolve(), program)

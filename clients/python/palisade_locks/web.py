@@ -9,11 +9,11 @@ import contextlib
 import functools
 import inspect
 import json
-import time
 from collections.abc import Callable, Iterator
 from typing import Any, cast
 
 from ._client import AsyncClient, Client
+from ._clock import monotonic
 from ._engine import engine
 from ._keys import Keys, Unverified
 from ._log import log
@@ -40,7 +40,7 @@ class Verifier:
         with self._counting_errors():
             unverified = Unverified.parse(text)
             if self._keys.is_refresh_due(unverified):
-                engine().submit(self._keys.refresh(unverified)).wait(time.monotonic() + CALLER_SECONDS)
+                engine().submit(self._keys.refresh(unverified)).wait(monotonic() + CALLER_SECONDS)
             return self._accept(unverified)
 
     async def verify_async(self, text: str | None) -> Sequencer:
@@ -48,7 +48,7 @@ class Verifier:
         with self._counting_errors():
             unverified = Unverified.parse(text)
             if self._keys.is_refresh_due(unverified):
-                await engine().submit(self._keys.refresh(unverified)).wait_async(time.monotonic() + CALLER_SECONDS)
+                await engine().submit(self._keys.refresh(unverified)).wait_async(monotonic() + CALLER_SECONDS)
             return self._accept(unverified)
 
     def flask(self, view: View) -> View:

@@ -3,9 +3,11 @@
 The high-water marks are in the same table as those of the Rust adapters. So writers in all languages fence each other.
 """
 
+from ._awaiting import follow_anyio
 from ._errors import FenceError, StaleToken
 from ._fence import Fence
 from ._mysql import MysqlFence
+from ._notices import listen_in_tests
 from ._postgres import AsyncPostgresFence, PostgresFence
 from ._reporter import Reporter
 from ._sequencer import Sequencer
@@ -22,3 +24,6 @@ __all__ = [
     "SqliteFence",
     "StaleToken",
 ]
+
+follow_anyio()
+listen_in_tests()

@@ -9,6 +9,7 @@ from .._held import Held
 from ._gate import Attachment
 from ._plain import attach_plain
 from ._sequencer import Sequencer
+from ._workers import reach_workers
 
 T = TypeVar("T")
 
@@ -26,6 +27,7 @@ class Attached(Generic[T]):
 
     def __enter__(self) -> T:
         self._fence._check_scope(self._held)
+        reach_workers()
         attachment = Attachment(self._fence, self._held, None)
         target: T = self._stack.enter_context(_hooks(self._target, attachment))
         self._stack.callback(setattr, attachment, "is_over", True)

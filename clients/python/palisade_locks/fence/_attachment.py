@@ -9,6 +9,7 @@ import threading
 from collections.abc import Callable
 from typing import Any
 
+from .._engine import engine
 from .._held import Held
 from .._uncommitted import Job
 from ._errors import FenceError, StaleToken
@@ -16,7 +17,7 @@ from ._fence import Fence
 from ._link import Link
 from ._sequencer import Sequencer
 
-# How often a task looks whether another one has finished the claim.
+# How often a task looks whether another one has finished the claim. The engine times this, because tests freeze clocks.
 CLAIM_WAIT_SECONDS = 0.01
 
 Connect = Callable[[], contextlib.AbstractContextManager[Any]]
@@ -43,6 +44,8 @@ class Attachment:
     error: BaseException | None = None
     # This opens another connection to the database, without waiting for a pool.
     connect: Connect | None = None
+    # In a worker process, this finds the same database for a copy of the attachment. It must be picklable.
+    adopt: "Callable[[Attachment], None] | None" = None
     # Whether a transaction or session has kept this attachment outside its block.
     is_leftover: bool = False
     # For the copy that a new thread gets: the attachment of the block.
@@ -89,6 +92,9 @@ class Attachment:
         if rejection := self._claim.rejection:
             self._claim.rejection = None
             raise rejection
+        if self.held._is_inherited and isinstance(self.held, Held) and not self.held._loss:
+            # Only the parent process knows its lease, so the database decides.
+            return
         if not (self.is_leftover and self.is_released()):
             self.fence._check_hold(self.held)
 
@@ -124,7 +130,7 @@ class Attachment:
         if claim.is_done or not link.is_free():
             return
         while not claim.mutex.acquire(blocking=link.driver is link.raw):
-            link.raw.run_async(lambda _: asyncio.sleep(CLAIM_WAIT_SECONDS))
+            link.raw.run_async(lambda _: engine().submit(asyncio.sleep(CLAIM_WAIT_SECONDS)).wait_async())
         try:
             self.check_hold()
             if not claim.is_done:
@@ -142,7 +148,9 @@ class Attachment:
         if not link.blocks_claim(self.held):
             try:
                 with (self.connect or link.connect)() as raw:
-                    self.claim(self._link(raw))
+                    spare = self._link(raw)
+                    spare.is_spare = True
+                    self.claim(spare)
             except Exception as error:
                 # The server may be full, or only this transaction may have the role or the functions for a claim.
                 if isinstance(error, FenceError) and error.name != "CANNOT_DECIDE":

@@ -1,15 +1,15 @@
-"""Remembers the attachments of the running thread or task, and passes them on to the threads that it starts."""
+"""Remembers the attachments of the running thread or task."""
 
 import contextlib
-import dataclasses
-import functools
 import threading
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextvars import ContextVar
-from typing import Any
+from typing import Any, TypeVar
 
 from ._attachment import Attachment
+from ._awaiting import enter_for_task, leave_for_task
+
+T = TypeVar("T")
 
 _current: ContextVar[tuple[Attachment, ...]] = ContextVar("palisade_attachments", default=())
 # This guards the installation of hooks.
@@ -17,10 +17,10 @@ installing = threading.Lock()
 
 
 def attachments_of(database: object) -> tuple[Attachment, ...]:
-    current = _current.get()
-    if len(current) == 1 and current[0].origin is None:
-        return current if current[0].database == database else ()
-    return current and innermost([each for each in current if each.database == database and not _has_expired(each)])
+    found = _current.get()
+    if len(found) == 1 and found[0].origin is None:
+        return found if found[0].database == database else ()
+    return found and innermost([each for each in found if each.database == database and not has_expired(each)])
 
 
 def innermost(attachments: Sequence[Attachment]) -> tuple[Attachment, ...]:
@@ -28,7 +28,7 @@ def innermost(attachments: Sequence[Attachment]) -> tuple[Attachment, ...]:
     return tuple({attachment.mark: attachment for attachment in attachments}.values() if len(attachments) > 1 else attachments)
 
 
-def _has_expired(attachment: Attachment) -> bool:
+def has_expired(attachment: Attachment) -> bool:
     """A daemon thread that a block has started may be the worker of a pool, which later serves other callers."""
     origin = attachment.origin
     # After a loss, it may still be doing the work of the stale holder.
@@ -47,45 +47,40 @@ def detached() -> Iterator[None]:
 
 @contextlib.contextmanager
 def in_context(attachment: Attachment) -> Iterator[None]:
-    with installing:
-        _pass_on_to_threads()
     # A task that outlives its block stays fenced, until it attaches another hold.
-    kept = [other for other in _current.get() if not ((other.origin or other).is_over and other.database == attachment.database)]
-    _current.set((*kept, attachment))
+    def is_replaced(other: Attachment) -> bool:
+        return (other.origin or other).is_over and other.database == attachment.database
+
+    with extended(_current, attachment, is_replaced):
+        yield
+
+
+@contextlib.contextmanager
+def extended(variable: ContextVar[tuple[T, ...]], entry: T, is_replaced: Callable[[T], bool] = lambda _: False) -> Iterator[None]:
+    """Adds an entry to a variable during a block, also for the task for which this thread has entered the block."""
+
+    def add() -> None:
+        variable.set((*(other for other in variable.get() if not is_replaced(other)), entry))
+
+    def remove() -> None:
+        variable.set(tuple(other for other in variable.get() if other is not entry))
+
+    enter_for_task(add, add)
+    add()
     try:
         yield
     finally:
-        _current.set(tuple(other for other in _current.get() if other is not attachment))
+        remove()
+        leave_for_task(add, remove)
 
 
-def _run_with(attachments: tuple[Attachment, ...], work: Callable[..., Any], /, *arguments: Any, **named: Any) -> Any:
+def current() -> tuple[Attachment, ...]:
+    return _current.get()
+
+
+def run_with(attachments: tuple[Attachment, ...], work: Callable[..., Any], /, *arguments: Any, **named: Any) -> Any:
     token = _current.set(attachments)
     try:
         return work(*arguments, **named)
     finally:
         _current.reset(token)
-
-
-@functools.cache
-def _pass_on_to_threads() -> None:
-    """Python starts a thread with an empty context, so its writes would skip the check."""
-    start = threading.Thread.start
-    submit: Any = ThreadPoolExecutor.submit
-
-    @functools.wraps(start)
-    def start_attached(thread: threading.Thread) -> None:
-        if attachments := _current.get():
-            if thread.daemon:
-                attachments = tuple(dataclasses.replace(each, origin=each.origin or each) for each in attachments)
-            vars(thread)["run"] = functools.partial(_run_with, attachments, thread.run)
-        start(thread)
-
-    @functools.wraps(submit)
-    def submit_attached(executor: ThreadPoolExecutor, work: Callable[..., Any], /, *arguments: Any, **named: Any) -> Any:
-        if attachments := _current.get():
-            work = functools.partial(_run_with, attachments, work)
-        # A thread that the executor starts now will also serve other callers.
-        return _run_with((), submit, executor, work, *arguments, **named)
-
-    threading.Thread.start = start_attached  # type: ignore[method-assign,assignment]
-    ThreadPoolExecutor.submit = submit_attached  # type: ignore[method-assign,assignment]

@@ -4,9 +4,9 @@ import contextlib
 from typing import Any, TypeVar
 
 from .._client import connect
+from .._errors import PalisadeError
 from .._held import Held
 from ._attach import Attached
-from ._errors import FenceError, StaleToken
 from ._fence import Fence, is_pattern
 from ._link import Link
 from ._proxies import FencedConnection
@@ -32,7 +32,14 @@ class AttachableFence(Fence):
         """Returns the cluster ID and the locks for the triggers of a table."""
         if patterns := sorted(filter(is_pattern, self._locks)):
             raise ValueError(f"triggers need whole lock names, but {patterns[0]} is a pattern")
-        return self._cluster or connect().cluster_id(), sorted(self._locks)
+        return self._protecting_cluster(), sorted(self._locks)
+
+    def _protecting_cluster(self) -> str:
+        try:
+            return self._cluster or connect().cluster_id()
+        except PalisadeError as error:
+            advice = "Run tests with `palisade dev -- COMMAND`. Otherwise choose a context, or give the fence a `cluster`."
+            raise type(error)(error.name, f"protecting a table needs the cluster's ID, but {error.detail}", advice) from None
 
 
 class DatabaseFence(AttachableFence):
@@ -88,40 +95,3 @@ def _bare(db: Any) -> Any:
 def _refuse_async(db: Any) -> None:
     if hasattr(db, "__aenter__") or hasattr(db, "is_in_transaction"):
         raise TypeError("this fence cannot check tokens through an async connection; for PostgreSQL, use AsyncPostgresFence")
-
-
-def _stale(held: Held | Sequencer, mark: int) -> StaleToken:
-    return StaleToken(held.name, slot=held.slot, presented=held.token, lowest_accepted=mark)
-
-
-def _no_transaction() -> FenceError:
-    detail = "the check ran outside a transaction, so a newer holder could write between the check and your write"
-    return FenceError("CANNOT_DECIDE", detail, "Begin a transaction first.")
-
-
-def _no_marks() -> FenceError:
-    advice = "If the data is new, call `create` once. Otherwise the marks are lost, and you must restore them first."
-    return FenceError("CANNOT_DECIDE", "the database has no high-water marks", advice)
-
-
-def _no_claim(held: Held | Sequencer) -> FenceError:
-    detail = f"token {held.token} of {held.name} has not claimed the database"
-    return FenceError("CANNOT_DECIDE", detail, "Call `claim` and commit it, before you read.")
-
-
-def _no_share() -> FenceError:
-    advice = "If the data is new, call `create` once. If an earlier release set up the database, run `SCHEMA` to upgrade it."
-    return FenceError("CANNOT_DECIDE", "the database has no `palisade_share`", advice)
-
-
-def _unsafe(message: str) -> FenceError:
-    """`message` names the setting, and says that a crash could lose the mark."""
-    return FenceError("CANNOT_DECIDE", message.removeprefix("palisade: "), "Change this setting or table.")
-
-
-def _malformed(message: str) -> FenceError:
-    return FenceError("MALFORMED", message.removeprefix("palisade: "), "Pass the grant as you got it from the cluster.")
-
-
-def _contended() -> FenceError:
-    return FenceError("CONTENDED", "another write happened at the same time", "Repeat the transaction with the same token.")

@@ -9,7 +9,9 @@ import functools
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from django.db import OperationalError
+from django.conf import settings
+from django.db import OperationalError, connections
+from django.db.backends.signals import connection_created
 from django.db.backends.utils import CursorWrapper
 
 from ._context import attachments_of, detached, in_context, installing
@@ -29,8 +31,8 @@ def attach_django(target: Any, attachment: Attachment) -> Iterator[Any]:
     wrapper = target.cursor.__self__
     attachment.database = ("django", wrapper.alias)
     attachment.connect = functools.partial(_bare_connection, wrapper)
-    with installing:
-        _hook(wrapper.__class__)
+    attachment.adopt = functools.partial(_adopt, wrapper.alias)
+    _hook_class_of(wrapper)
     try:
         with in_context(attachment):
             # The program may have the driver's connection already.
@@ -40,6 +42,20 @@ def attach_django(target: Any, attachment: Attachment) -> Iterator[Any]:
         if wrapper.vendor != "sqlite":
             attachment.explain(error, attachment.connect)
         raise
+
+
+def _adopt(alias: str, attachment: Attachment) -> None:
+    """A worker process may set Django up only in its task, or never."""
+    attachment.database = ("django", alias)
+    attachment.connect = lambda: _bare_connection(connections[alias])
+    connection_created.connect(_hook_class_of)
+    for connection in connections.all(initialized_only=True) if settings.configured else ():
+        _hook_class_of(connection)
+
+
+def _hook_class_of(connection: Any, **_: object) -> None:
+    with installing:
+        _hook(connection.__class__)
 
 
 @contextlib.contextmanager

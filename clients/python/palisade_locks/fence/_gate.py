@@ -22,6 +22,9 @@ INVALID_TRANSACTION_END = "2D000"
 T = TypeVar("T")
 Find = Callable[[], tuple[Attachment, ...]]
 
+# The gates of the drivers' own connections, by the ID of each. Its hooks must not keep a connection from becoming garbage.
+gates: dict[int, "Gate"] = {}
+
 
 class Gate:
     """`find` returns the attachments of the caller. Without any, statements pass, unless their transaction has a hold."""
@@ -264,6 +267,8 @@ class Gate:
             self._transaction.claim_first(due)
         if due and (stays_open or link.in_transaction()):
             self._check_transaction(due)
+        elif not due:
+            self._transaction.note_release_in_tests()
         # After a COMMIT in SQL, psycopg2 and asyncpg don't begin the next transaction.
         if link.in_transaction() or not due:
             yield from self._in_transaction(due, sql, kind)

@@ -10,14 +10,13 @@ from typing import Any
 from ._attachment import Attachment
 from ._context import installing
 from ._errors import refused
-from ._gate import Find, Gate
+from ._gate import Find, Gate, gates
 from ._proxies import UNCHECKABLE, FencedConnection
 
 OF_PSYCOPG = ("commit", "rollback", "close", "transaction")
 OF_OTHERS = (*OF_PSYCOPG, "cursor", "query", "cmd_query", "begin", "start_transaction", "autocommit", "ping")
 
-# These have the ID of a connection as their key. Its hooks must not keep it from becoming garbage.
-gates: dict[int, Gate] = {}
+# This has the same keys as `gates`.
 _sources: dict[int, dict[object, Find]] = {}
 
 

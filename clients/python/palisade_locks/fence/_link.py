@@ -30,6 +30,8 @@ class Link:
         self._adapted = getattr(raw, "driver_connection", None)
         # Whether the gate has seen all statements since `look`.
         self.is_followed = False
+        # Whether the fence has opened this connection for one claim.
+        self.is_spare = False
 
     @property
     def raw(self) -> Any:
@@ -72,6 +74,9 @@ class Link:
     def check(self, fence: Any, held: Held | Sequencer) -> bool:
         """Checks the token. Returns whether this covers the rest of the transaction."""
         raise NotImplementedError
+
+    def note_release(self) -> None:
+        """Tells the database that the holds of the open transaction are released, so that a test run can name its later writes."""
 
     def has_written(self) -> bool:
         """Returns whether the open transaction has written. Only a database that can write without a check has to know."""

@@ -11,21 +11,11 @@ from importlib.resources import files
 from typing import Any
 
 from .._held import Held
-from ._databases import (
-    DatabaseFence,
-    _contended,
-    _malformed,
-    _no_claim,
-    _no_marks,
-    _no_share,
-    _no_transaction,
-    _stale,
-    _unsafe,
-    _with_cursors,
-)
+from ._databases import DatabaseFence, _with_cursors
 from ._errors import FenceError
 from ._link import CONNECT_SECONDS, Link
 from ._sequencer import Sequencer
+from ._store_errors import _contended, _malformed, _no_claim, _no_marks, _no_share, _no_transaction, _stale, _unsafe
 
 # The number of the warning in mysql.sql.
 MISSING_TRIGGERS = 30100
@@ -231,6 +221,8 @@ def _create_trigger(cursor: Any, table: str, event: str, body: str) -> None:
 
 def _call_with(cursor: Any, procedure: str, cluster: str, held: Held | Sequencer) -> None:
     try:
+        if procedure == "palisade_claim" and held._is_after_release:
+            cursor.execute(f"SET @palisade_after_release = {int(held.token)}")
         # Parameters would be slower, because the drivers escape them in Python. The cluster ID has only hex digits.
         cursor.execute(
             f"CALL {procedure}('{cluster}', _utf8mb4 X'{held.name.encode().hex()}', {int(held.slot)}, {int(held.token)})"

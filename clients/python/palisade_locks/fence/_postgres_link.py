@@ -9,10 +9,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from .._held import Held
-from ._databases import _contended, _malformed, _no_claim, _no_marks, _no_share, _stale, _unsafe
 from ._errors import old_snapshot
 from ._link import CONNECT_SECONDS, Link
 from ._sequencer import Sequencer
+from ._spare import watch_spare
+from ._store_errors import _contended, _malformed, _no_claim, _no_marks, _no_share, _stale, _unsafe
 
 POSTGRES_IS_BUSY = 1
 POSTGRES_IN_TRANSACTION = 2
@@ -132,14 +133,23 @@ class PostgresLink(Link):
 
     def claim(self, fence: Any, held: Held | Sequencer) -> None:
         try:
-            if self.raw.autocommit:
-                self.run("BEGIN")
-            self.run("SET TRANSACTION ISOLATION LEVEL READ COMMITTED, READ WRITE")
+            with watch_spare(self.address(), self._socket()) if self.is_spare else contextlib.nullcontext():
+                if self.raw.autocommit:
+                    self.run("BEGIN")
+                self.run("SET TRANSACTION ISOLATION LEVEL READ COMMITTED, READ WRITE")
             self.claim_inside(fence, held)
             self.end("commit")
         except BaseException:
             self.abandon()
             raise
+
+    def _socket(self) -> int:
+        driver = self.driver
+        return int(driver.fileno() if hasattr(driver, "fileno") else driver._transport.get_extra_info("socket").fileno())
+
+    def note_release(self) -> None:
+        if not self.has_failed():
+            self.run("SELECT set_config('palisade.released', current_setting('palisade.shared', true), true)")
 
     def claim_inside(self, fence: Any, held: Held | Sequencer) -> None:
         self.call("palisade_claim", fence._cluster_of(held), held)
@@ -233,7 +243,15 @@ def first_value(rows: Sequence[Any]) -> str | None:
 
 
 def _function_call(function: str, cluster: str, held: Held | Sequencer) -> str:
-    return f"{function}({_text(cluster)}, {_text(held.name)}, {int(held.slot)}, {int(held.token)})"
+    token = token_argument(function, held, str(int(held.token)))
+    return f"{function}({_text(cluster)}, {_text(held.name)}, {int(held.slot)}, {token})"
+
+
+def token_argument(function: str, held: Held | Sequencer, token: str) -> str:
+    """After a release, a setting gives the transactions of earlier holders more time for their commit."""
+    if function == "palisade_share" or not held._is_after_release:
+        return token
+    return f"set_config('palisade.after_release', {token}::text, true)::bigint"
 
 
 def _text(value: str) -> str:

@@ -8,8 +8,7 @@ from typing import Any
 from psycopg import Cursor, ServerCursor
 
 from .._errors import PalisadeError
-from ._gate import Gate
-from ._in_place import gates
+from ._gate import Gate, gates
 from ._proxies import text_of
 
 

@@ -15,8 +15,7 @@ from typing import Any
 from psycopg2.extensions import connection, cursor  # type: ignore[import-untyped]
 
 from ._errors import refused
-from ._gate import Gate
-from ._in_place import gates
+from ._gate import Gate, gates
 from ._proxies import BUILDING, EXECUTING, UNCHECKABLE, text_of
 
 

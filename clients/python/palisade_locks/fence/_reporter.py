@@ -1,11 +1,11 @@
 """Adds up rejections, and reports them to the cluster in the background."""
 
 import asyncio
-import time
 from collections import Counter
 from dataclasses import dataclass, field
 
 from .._client import AsyncClient, Client
+from .._clock import monotonic
 from .._engine import Engine, engine
 from .._errors import PalisadeError
 from .._held import Held
@@ -105,7 +105,7 @@ def report_own_rejection(held: Held, resource: str, lowest_accepted: int) -> Non
         # An event loop must not wait. The engine finishes the report before the process exits.
         asyncio.get_running_loop()
     except RuntimeError:
-        done.wait(time.monotonic() + OWN_WAIT_SECONDS)
+        done.wait(monotonic() + OWN_WAIT_SECONDS)
 
 
 def _describe(held: Held | Sequencer) -> Document:

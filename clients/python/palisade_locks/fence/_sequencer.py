@@ -22,6 +22,9 @@ class Sequencer:
     sequencer: str = field(repr=False)
     _is_rejected: bool = field(default=False, init=False, repr=False)
     _claims: dict[object, Any] = field(default_factory=dict, init=False, repr=False, compare=False)
+    # A sequencer doesn't say how the previous hold has ended.
+    _is_after_release = False
+    _is_inherited = False
 
     def check(self) -> None:
         """Raises a `FenceError` if a fence has already rejected this token."""

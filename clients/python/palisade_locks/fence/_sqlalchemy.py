@@ -20,10 +20,11 @@ from sqlalchemy.util.concurrency import await_only, in_greenlet
 
 from .._pending import recording_deadline
 from .._uncommitted import Job, Uncommitted
-from ._context import attachments_of, detached, in_context, innermost, installing
+from ._context import attachments_of, detached, extended, in_context, innermost, installing
 from ._errors import refused
 from ._gate import Attachment, Find, Gate
 from ._in_place import hook, postgres_driver, remove_source
+from ._notices import instances_of
 from ._proxies import FencedConnection
 
 STORES = {"postgresql": "postgres", "mysql": "mysql", "mariadb": "mysql", "sqlite": "sqlite"}
@@ -109,12 +110,55 @@ def _prepare(engine: Engine, attachment: Attachment) -> None:
     # Copies of an engine with other options share its dialect.
     attachment.database = engine.dialect
     attachment.connect = functools.partial(_bare_connection, engine)
+    attachment.adopt = functools.partial(_adopt, str(engine.url))
+    _install_hooks(engine)
+
+
+def _install_hooks(engine: Engine) -> None:
     with installing:
         _hook_sessions()
         _hook_raw_connections()
         if engine.dialect not in _hooked:
             _hook_engine(engine)
             _hooked.add(engine.dialect)
+
+
+class SameUrl:
+    """Stands for the parent's engine in a worker process. It equals the dialect of each engine there with the same URL."""
+
+    def __init__(self, url: str) -> None:
+        self._url = url
+
+    def __eq__(self, other: object) -> bool:
+        return self._url == (other._url if isinstance(other, SameUrl) else getattr(other, "_palisade_url", None))
+
+    def __hash__(self) -> int:
+        return hash(self._url)
+
+
+def _adopt(url: str, attachment: Attachment) -> None:
+    attachment.database = SameUrl(url)
+    _follow_all_engines()
+
+
+@functools.cache
+def _follow_all_engines() -> None:
+    raw_connection = Engine.raw_connection
+
+    @functools.wraps(raw_connection)
+    def followed_connection(engine: Engine) -> Any:
+        _follow(engine)
+        return raw_connection(engine)
+
+    Engine.raw_connection = followed_connection  # type: ignore[method-assign,assignment]
+    for engine in instances_of(Engine):
+        _follow(engine)
+
+
+def _follow(engine: Engine) -> None:
+    if not hasattr(engine.dialect, "_palisade_url"):
+        _install_hooks(engine)
+        vars(engine.dialect)["_palisade_url"] = str(engine.url)
 
 
 def _hook_engine(engine: Engine) -> None:
@@ -239,12 +283,8 @@ def _attach_session(session: Session, attachment: Attachment) -> Iterator[None]:
 @contextlib.contextmanager
 def _attach_scoped(session: Session, attachment: Attachment) -> Iterator[None]:
     """Also fences the sessions that replace this one, for example after `remove`."""
-    _scoped.set((*_scoped.get(), (type(session), attachment)))
-    try:
-        with _attach_session(session, attachment):
-            yield
-    finally:
-        _scoped.set(tuple(entry for entry in _scoped.get() if entry[1] is not attachment))
+    with extended(_scoped, (type(session), attachment)), _attach_session(session, attachment):
+        yield
 
 
 def _keep_in_session(session: Session, attachment: Attachment) -> None:
@@ -281,7 +321,7 @@ def _begin(session: Session, transaction: object, connection: Connection) -> Non
 def _join(session: Session, _transaction: object, connection: Connection) -> None:
     if session in _own:
         _of_sessions[connection] = _own[session]
-        if all(attachment.database is connection.dialect for attachment in _own[session]):
+        if all(attachment.database == connection.dialect for attachment in _own[session]):
             _fence(connection.connection, connection.dialect, connection)
         else:
             raise refused("a session with several engines", "Attach each engine that has the marks.")

@@ -8,7 +8,7 @@ from importlib.resources import files
 from typing import Any
 
 from .._held import Held
-from ._databases import DatabaseFence, _contended, _driver_connection, _no_marks, _no_transaction, _stale, _unsafe
+from ._databases import DatabaseFence, _driver_connection
 from ._errors import FenceError, StaleToken
 from ._fence import is_pattern
 from ._link import Link
@@ -19,6 +19,7 @@ from ._sqlite_in_place import is_attached
 from ._sqlite_transaction import RollbackWatch, confined, is_confined
 from ._sqlite_triggers import guard_all_tables, guard_tables, present, quoted
 from ._statements import first_word
+from ._store_errors import _contended, _no_marks, _no_transaction, _stale, _unsafe
 
 # The values of PRAGMA synchronous.
 FULL, EXTRA = 2, 3

@@ -4,6 +4,7 @@ import re
 from collections.abc import Callable, Sequence
 
 from .._held import Held
+from .._test_run import PRIVATE_CLUSTER
 from .._uncommitted import Job, Uncommitted
 from ._attachment import Attachment
 from ._errors import FenceError, old_snapshot, refused
@@ -55,6 +56,11 @@ class Transaction:
 
     def _is_done_with(self, attachment: Attachment) -> bool:
         return attachment.key in self._has_locked and attachment.is_released()
+
+    def note_release_in_tests(self) -> None:
+        """A test often runs in one transaction. That keeps the token of a job, and so would hide later writes without one."""
+        if any(each.fence._cluster_of(each.held).startswith(PRIVATE_CLUSTER) for each in self.holds.values()):
+            self._link.note_release()
 
     def claim_first(self, due: Sequence[Attachment]) -> None:
         """Claims before the transaction begins. A second hold of one lock has to wait for the check of the first."""

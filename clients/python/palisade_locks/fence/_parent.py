@@ -1,0 +1,103 @@
+"""Sends the holds of a block to another process, together with its work.
+
+Only the parent process renews a lock. So a worker presents the parent's token, and the database decides.
+"""
+
+import dataclasses
+import functools
+from collections.abc import Callable
+from typing import Any
+
+from .._context import Context
+from .._environment import TTL_SECONDS
+from .._held import Held, HoldState, Shard
+from .._nodes import Nodes
+from ._attachment import Attachment
+from ._context import current, has_expired, run_with
+from ._fence import Fence
+from ._sequencer import Sequencer
+
+
+@dataclasses.dataclass(frozen=True)
+class Facts:
+    """What a worker needs of a hold and its fence."""
+
+    name: str
+    token: int
+    slot: int
+    shared: bool
+    client: str
+    sequencer: str
+    is_shard: bool
+    is_after_release: bool
+    context: Context | None
+    fence_kind: type[Fence]
+    fence_fields: tuple[tuple[str, object], ...]
+
+
+Sent = tuple[Facts, Callable[[Attachment], None]]
+
+
+class ParentHeld(Held):
+    def __init__(self, facts: Facts) -> None:
+        self.name = facts.name
+        self.token = facts.token
+        self.slot = facts.slot
+        self.shared = facts.shared
+        self.client = facts.client
+        self._state = HoldState(facts.sequencer)
+        self._claims = {}
+        self._is_after_release = facts.is_after_release
+        self._nodes = Nodes(facts.context, TTL_SECONDS) if facts.context else None
+
+    @property
+    def _is_inherited(self) -> bool:
+        return True
+
+
+class ParentShard(ParentHeld, Shard):
+    """A shard of the parent process."""
+
+
+def for_process(work: Callable[..., Any]) -> Callable[..., Any]:
+    """Returns a function that runs `work` with the holds of the caller. It is picklable if `work` is."""
+    sent = [(_facts_of(each.fence, each.held), each.adopt) for each in current() if each.adopt and not has_expired(each)]
+    return functools.partial(_run, sent, work) if sent else work
+
+
+def _facts_of(fence: Fence, held: Held | Sequencer) -> Facts:
+    nodes = held._nodes if isinstance(held, Held) else None
+    # The program's own subclass may not be picklable, and a reporter isn't.
+    kind = next(kind for kind in type(fence).__mro__ if kind.__module__.startswith(f"{__package__}."))
+    fields = {name: getattr(fence, name) for name in ("_cluster", "_capacity", "_shared_writers", "_resource")}
+    fields |= {"_locks": frozenset(fence._locks), "_reporter": None}
+    return Facts(
+        name=held.name,
+        token=held.token,
+        slot=held.slot,
+        shared=held.shared,
+        client=held.client,
+        sequencer=held.sequencer,
+        is_shard=isinstance(held, Shard),
+        is_after_release=held._is_after_release,
+        context=nodes.context if nodes else None,
+        fence_kind=kind,
+        fence_fields=tuple(fields.items()),
+    )
+
+
+def _run(sent: list[Sent], work: Callable[..., Any], /, *arguments: Any, **named: Any) -> Any:
+    attachments = []
+    for facts, adopt in sent:
+        attachment = Attachment(*_restore(facts), None, adopt=adopt)
+        adopt(attachment)
+        attachments.append(attachment)
+    return run_with(tuple(attachments), work, *arguments, **named)
+
+
+@functools.lru_cache(maxsize=64)
+def _restore(facts: Facts) -> tuple[Fence, Held]:
+    """Returns the same objects for all tasks of a hold, so that it claims only once."""
+    fence = facts.fence_kind("")
+    vars(fence).update(facts.fence_fields)
+    return fence, (ParentShard if facts.is_shard else ParentHeld)(facts)

@@ -1,0 +1,146 @@
+"""Passes the attachments of a block on to the threads and processes that do its work."""
+
+import dataclasses
+import functools
+import inspect
+import threading
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import Executor, Future, ProcessPoolExecutor, ThreadPoolExecutor
+from multiprocessing.pool import Pool, ThreadPool
+from multiprocessing.process import BaseProcess
+from typing import Any
+
+from ._attachment import Attachment
+from ._context import current, installing, run_with
+from ._parent import for_process
+
+# joblib has a copy of this module.
+LOKY = "loky.process_executor"
+
+
+def reach_workers() -> None:
+    with installing:
+        _pass_on_to_threads()
+        _pass_on_to_processes()
+        _pass_on_to_callbacks()
+
+
+def _bound(work: Callable[..., Any]) -> Callable[..., Any]:
+    """Returns a function that runs with the caller's attachments in any thread."""
+    return functools.partial(run_with, attachments, work) if (attachments := current()) else work
+
+
+@functools.cache
+def _pass_on_to_threads() -> None:
+    """Python starts a thread with an empty context, so its writes would skip the check."""
+    start = threading.Thread.start
+    submit: Any = ThreadPoolExecutor.submit
+
+    @functools.wraps(start)
+    def start_attached(thread: threading.Thread) -> None:
+        if attachments := current():
+            if thread.daemon:
+                attachments = tuple(dataclasses.replace(each, origin=each.origin or each) for each in attachments)
+            vars(thread)["run"] = functools.partial(run_with, attachments, thread.run)
+        start(thread)
+
+    @functools.wraps(submit)
+    def submit_attached(executor: ThreadPoolExecutor, work: Callable[..., Any], /, *arguments: Any, **named: Any) -> Any:
+        # A thread that the executor starts now will also serve other callers.
+        return run_with((), submit, executor, _bound(work), *arguments, **named)
+
+    threading.Thread.start = start_attached  # type: ignore[method-assign,assignment]
+    ThreadPoolExecutor.submit = submit_attached  # type: ignore[method-assign,assignment]
+
+
+@functools.cache
+def _pass_on_to_processes() -> None:
+    start = BaseProcess.start
+
+    @functools.wraps(start)
+    def start_attached(process: BaseProcess) -> None:
+        if not current():
+            start(process)
+        elif _is_worker(process):
+            # It will also serve other callers. Each task brings its own holds.
+            run_with((), start, process)
+        else:
+            vars(process)["run"] = for_process(process.run)
+            try:
+                start(process)
+            finally:
+                del vars(process)["run"]
+
+    BaseProcess.start = start_attached  # type: ignore[method-assign,assignment]
+    _pass_on_to_tasks(ProcessPoolExecutor)
+    for kind in Executor.__subclasses__():
+        _follow_loky(kind)
+    # A library may import joblib only inside the block.
+    Executor.__init_subclass__ = classmethod(_note_subclass)  # type: ignore[method-assign,assignment]
+    for name in ("apply_async", "_map_async", "imap", "imap_unordered"):
+        _pass_on_to_pool(name)
+
+
+def _note_subclass(kind: Any, /, **options: Any) -> None:
+    super(Executor, kind).__init_subclass__(**options)
+    _follow_loky(kind)
+
+
+def _follow_loky(kind: type) -> None:
+    if kind.__module__.endswith(LOKY):
+        _pass_on_to_tasks(kind)
+
+
+def _is_worker(process: BaseProcess) -> bool:
+    target = getattr(process, "_target", None)
+    name = getattr(target, "__name__", "")
+    return name == "_process_worker" or (name, getattr(target, "__module__", "")) == ("worker", Pool.__module__)
+
+
+@functools.cache
+def _pass_on_to_tasks(kind: Any) -> None:
+    submit = kind.submit
+
+    @functools.wraps(submit)
+    def submit_attached(executor: object, work: Callable[..., Any], /, *arguments: Any, **named: Any) -> Any:
+        return run_with((), submit, executor, for_process(work), *arguments, **named)
+
+    kind.submit = submit_attached
+
+
+def _pass_on_to_pool(name: str) -> None:
+    original = getattr(Pool, name)
+    signature = inspect.signature(original)
+
+    @functools.wraps(original)
+    def call(pool: Pool, /, *arguments: Any, **named: Any) -> Any:
+        if not current():
+            return original(pool, *arguments, **named)
+        given = signature.bind(pool, *arguments, **named).arguments
+        given["func"] = (_bound if isinstance(pool, ThreadPool) else for_process)(given["func"])
+        # The pool's own threads run the callbacks, and read the input of `imap`.
+        given |= {key: _bound(given[key]) for key in ("callback", "error_callback") if given.get(key)}
+        if name.startswith("imap"):
+            given["iterable"] = _items(current(), given["iterable"])
+        return original(**given)
+
+    setattr(Pool, name, call)
+
+
+def _items(attachments: tuple[Attachment, ...], iterable: Iterable[object]) -> Iterator[object]:
+    items = run_with(attachments, iter, iterable)
+    end = object()
+    while (item := run_with(attachments, next, items, end)) is not end:
+        yield item
+
+
+@functools.cache
+def _pass_on_to_callbacks() -> None:
+    """A thread of the executor runs them. joblib submits most of its tasks there."""
+    add = Future.add_done_callback
+
+    @functools.wraps(add)
+    def add_attached(future: Future[Any], fn: Callable[..., Any]) -> None:
+        add(future, _bound(fn))
+
+    Future.add_done_callback = add_attached  # type: ignore[method-assign,assignment]

@@ -196,6 +196,9 @@ export interface Queryable {
   query(...values: never[]): unknown;
 }
 
+/** The module `pg`, `mysql` or `mysql2`. */
+export type DriverModule = { Client: unknown; Pool: unknown } | { createConnection: unknown; createPool: unknown };
+
 /** Makes a database reject stale holders. Each of `locks` is the name of a lock or of a group of shards, or `prefix/*`. */
 export class Fence {
   private constructor();
@@ -208,6 +211,13 @@ export class Fence {
   /** Creates or upgrades the functions of the fence. It keeps the high-water marks. Call it without a hold. */
   install(db: Queryable): Promise<void>;
   /**
+   * The step before {@link protect}, for PostgreSQL: the tables reject stale tokens, but only count the writes without one.
+   * `palisade fence status` shows the counts. A table that enforces its rule stays so, until you call {@link unprotect}.
+   */
+  report(db: Queryable, tables: string | readonly string[], options?: { roles?: string | readonly string[] }): Promise<void>;
+  /** Undoes {@link report} and {@link protect} in PostgreSQL, for example to reverse a migration. The high-water marks stay. */
+  unprotect(db: Queryable, tables: string | readonly string[]): Promise<void>;
+  /**
    * Makes the tables refuse each write without a current token of this fence's locks. Call it after {@link install}; repeating
    * it is harmless. With `roles`, only these roles need a token. MySQL accepts one whole lock name, and no roles.
    * Without {@link FenceOptions.cluster}, it asks the cluster of `connect()` for its ID.
@@ -218,10 +228,13 @@ export class Fence {
    * Promises and timers that start in the block keep its hold, so their statements fail after the release.
    */
   attach<T>(hold: Hold, work: () => T | PromiseLike<T>): Promise<T>;
-  /** Returns a pool that takes its hold from {@link attach}. Outside a block, it behaves like `pool`. */
-  wrap<Pool extends Queryable>(pool: Pool): Pool;
+  /**
+   * Returns a pool that takes its hold from {@link attach}. Outside a block, it behaves like `pool`. It also takes a connection that
+   * belongs to no pool, or the driver's module. Each pool and connection that an ORM makes with that module is then wrapped.
+   */
+  wrap<Pool extends Queryable | DriverModule>(pool: Pool): Pool;
   /** Returns a pool that always has this hold. Its `end` leaves `pool` open. */
-  wrap<Pool extends Queryable>(pool: Pool, hold: Hold): Pool;
+  wrap<Pool extends Queryable | DriverModule>(pool: Pool, hold: Hold): Pool;
   /** Raises the high-water mark, so that earlier holders can't write. Commit this before you read. */
   claim(connection: Queryable, hold: Hold): Promise<void>;
   /** Checks the token at the start of a transaction. It needs an earlier claim. Rejects with {@link StaleToken}. */

@@ -3,7 +3,7 @@
 // A batch is `{ releases, starts, acquires }`, each a list of acquisitions.
 
 import { Buffer } from "node:buffer";
-import { performance } from "node:perf_hooks";
+import { steadyNow } from "./clock.js";
 
 /** @import { Added, WithGrant } from "./acquisition.js" */
 /** @typedef {{ releases: Added[], starts: WithGrant[], acquires: Added[] }} Batch */
@@ -43,7 +43,7 @@ export class Backlog {
    * @param {{ isLast: boolean }} options @returns {Batch}
    */
   take({ isLast }) {
-    if (this.#failedReleases.length > 0 && (isLast || performance.now() >= this.#retryAt)) {
+    if (this.#failedReleases.length > 0 && (isLast || steadyNow() >= this.#retryAt)) {
       this.releases = this.releases.concat(this.#failedReleases.splice(0));
     }
     const releases = this.releases.splice(0, Math.min(this.#limit, RELEASES_MAX));
@@ -63,7 +63,7 @@ export class Backlog {
   /** Puts back these requests of a batch that needs no splitting. @param {Batch} batch */
   repeat({ releases, starts, acquires }) {
     this.#limit = Math.min(2 * this.#limit, REQUESTS_MAX);
-    if (releases.length > 0 && this.#failedReleases.length === 0) this.#retryAt = performance.now() + RETRY_MS;
+    if (releases.length > 0 && this.#failedReleases.length === 0) this.#retryAt = steadyNow() + RETRY_MS;
     this.#failedReleases.push(...releases);
     this.starts.unshift(...starts);
     this.acquires.unshift(...acquires);

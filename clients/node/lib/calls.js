@@ -1,7 +1,7 @@
 // @ts-check
 // Makes the calls that aren't part of a batch, such as `get_lock`. They take turns, so that they need only a few connections.
 
-import { performance } from "node:perf_hooks";
+import { clearTimeout, setTimeout, steadyNow } from "./clock.js";
 import { CALL_TIMEOUT_MS, renewHedgeDelay } from "./cluster.js";
 import { unreachable } from "./errors.js";
 
@@ -33,7 +33,7 @@ export class Calls {
     if (this.#open < OPEN_MAX) this.#open++;
     else await this.#awaitTurn(signal, deadline);
     try {
-      const timeout = Math.max(1, Math.min(timeoutMax, deadline - performance.now()));
+      const timeout = Math.max(1, Math.min(timeoutMax, deadline - steadyNow()));
       const limits = { hedgeDelay: this.#hedgeDelay, timeout, signal, outlastsOutages };
       const { body, error } = await this.#cluster.call(operation, content, limits);
       if (!body) throw error;
@@ -80,6 +80,6 @@ export async function waitUntil(deadline, promise) {
  * @param {number} deadline @param {(value: void) => void} action
  */
 function timerAt(deadline, action) {
-  const delay = Math.max(0, deadline - performance.now());
+  const delay = Math.max(0, deadline - steadyNow());
   return delay < 2 ** 31 - 1 ? setTimeout(action, delay) : undefined;
 }

@@ -1,8 +1,8 @@
 // @ts-check
 // Asks the cluster whether the sender of a sequencer still holds its lock. The nodes compare all fields.
 
-import { performance } from "node:perf_hooks";
 import { checkOptions } from "./arguments.js";
+import { steadyNow } from "./clock.js";
 import { CALL_TIMEOUT_MS } from "./cluster.js";
 import { badArgument } from "./errors.js";
 
@@ -21,7 +21,7 @@ export async function checkSequencer(calls, sequencer, lock, options) {
   // JSON would turn NaN into null, which the nodes don't compare.
   const invalid = Object.entries(expected).find(([, value]) => typeof value === "number" && !Number.isFinite(value));
   if (invalid) throw badArgument(`${invalid[0]} must be an integer, but is ${invalid[1]}`);
-  const limits = { signal, deadline: performance.now() + CALL_TIMEOUT_MS };
+  const limits = { signal, deadline: steadyNow() + CALL_TIMEOUT_MS };
   const { result } = await calls.call("check_sequencer", { sequencer, lock, ...expected }, limits);
   const { state, message, token, slot, mode, client } = result;
   return { isCurrent: state === "current", state, message, token, slot, mode, client };

@@ -3,12 +3,12 @@
 
 import { hostname } from "node:os";
 import { basename } from "node:path";
-import { performance } from "node:perf_hooks";
 import process from "node:process";
 import { Acquisition } from "./acquisition.js";
 import { checkOptions, checkTime, checkWork, LOCK_OPTIONS, ONCE_OPTIONS, requestOf } from "./arguments.js";
 import { Calls, waitUntil } from "./calls.js";
 import { checkSequencer } from "./check.js";
+import { clearTimeout, setTimeout, steadyNow } from "./clock.js";
 import { CALL_TIMEOUT_MS, Cluster } from "./cluster.js";
 import { badArgument, LockLost, LockTimeout, unwrapLoss } from "./errors.js";
 import { askClusterId } from "./hold.js";
@@ -92,7 +92,7 @@ class Client {
 
   async holder(name, options = {}) {
     checkOptions(options, ["signal"]);
-    const limits = { signal: options.signal, deadline: performance.now() + CALL_TIMEOUT_MS };
+    const limits = { signal: options.signal, deadline: steadyNow() + CALL_TIMEOUT_MS };
     const { lock } = await this.#calls.call("get_lock", { lock: name }, limits);
     const [holder] = lock.slots.flatMap((slot) => slot.held?.holders ?? []);
     return holder ? { token: holder.token, client: holder.client, metadata: holder.metadata } : null;
@@ -135,7 +135,7 @@ class Client {
         // If the request or its session has ended before the grant, it's safe to start again. But the LockLost may be the
         // reason of the caller's signal, if that belongs to another lock.
         if (error instanceof LockLost && !signal?.aborted) continue;
-        await waitUntil(Math.min(deadline, performance.now() + CLEANUP_WAIT_MS), acquisition.released);
+        await waitUntil(Math.min(deadline, steadyNow() + CLEANUP_WAIT_MS), acquisition.released);
         throw signal?.aborted ? signal.reason : error;
       }
     } finally {
@@ -155,7 +155,7 @@ class Client {
 /** Returns when a call with this timeout must have ended, on the steady clock. */
 function deadlineAfter(timeout = Infinity) {
   if (timeout === Infinity) return Infinity;
-  return performance.now() + (timeout === 0 ? CALL_TIMEOUT_MS : timeout + CONFIRM_MS);
+  return steadyNow() + (timeout === 0 ? CALL_TIMEOUT_MS : timeout + CONFIRM_MS);
 }
 
 function defaultName() {

@@ -9,6 +9,7 @@
 // the cluster, such as NO_QUORUM, aren't refusals: the call retries them until it times out or is canceled.
 
 import { setMaxListeners } from "node:events";
+import { clearTimeout, setTimeout } from "./clock.js";
 import { isDenial, UNAVAILABLE, unreachable } from "./errors.js";
 import { now } from "./lease.js";
 import { Members } from "./members.js";

@@ -2,6 +2,7 @@
 // Notices held locks that have become garbage, so that nobody can unlock them any more.
 
 import process from "node:process";
+import { setTimeout } from "./clock.js";
 
 /** @import { Added } from "./acquisition.js" */
 /** @import { Lock } from "./lock.js" */

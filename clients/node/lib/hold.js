@@ -3,9 +3,9 @@
 
 import { Buffer } from "node:buffer";
 import { existsSync, readFileSync } from "node:fs";
-import { performance } from "node:perf_hooks";
 import process from "node:process";
 import { Calls } from "./calls.js";
+import { steadyNow } from "./clock.js";
 import { CALL_TIMEOUT_MS, Cluster } from "./cluster.js";
 import { badArgument, lostLock, PalisadeError } from "./errors.js";
 import { findSettings } from "./settings.js";
@@ -22,6 +22,7 @@ export const GRANT = Symbol("grant");
  * @property {string} client
  * @property {boolean} isShared
  * @property {boolean} [isShard]
+ * @property {boolean} isAfterRelease True if the previous holder has released the lock. A claim then waits longer for its commit.
  * @property {() => import("./types.d.ts").Cluster} cluster
  * @property {() => void} check Throws if the hold is known to be lost.
  * @property {(reason: { detail: string }) => void} lose
@@ -40,7 +41,7 @@ export function claimsOf(sequencer) {
 
 /** @param {Calls} calls @param {AbortSignal} [signal] @returns {Promise<string>} */
 export async function askClusterId(calls, signal) {
-  const status = await calls.call("get_status", { local: true }, { signal, deadline: performance.now() + CALL_TIMEOUT_MS });
+  const status = await calls.call("get_status", { local: true }, { signal, deadline: steadyNow() + CALL_TIMEOUT_MS });
   return status.cluster_id;
 }
 
@@ -67,6 +68,7 @@ export function holdFromEnvironment(name) {
     client: claims.client ?? "",
     isShared: claims.mode === "s",
     isShard: Boolean(environment.PALISADE_SHARD_COUNT),
+    isAfterRelease: ["released", "closed", "cancelled"].includes(environment.PALISADE_PREVIOUS_ENDED ?? ""),
     cluster: () => (cluster ??= new Cluster(findSettings({ context: undefined, endpoints: undefined }, environment))),
     lose: (reason) => (loss ??= lostLock(`lost ${lock} (token ${token}): ${reason.detail}`)),
     check() {

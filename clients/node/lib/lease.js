@@ -1,8 +1,8 @@
 // Computes the local lease. All times are milliseconds.
 
 import { uptime } from "node:os";
-import { performance } from "node:perf_hooks";
 import process from "node:process";
+import { steadyNow, wallNow } from "./clock.js";
 
 /** A larger difference between the progress of the wall clock and of the steady clock is a step or a suspension. */
 const JUMP_MS = 100;
@@ -16,11 +16,11 @@ let bootAhead = 0;
  * so neither event makes a lease last too long.
  */
 export function now() {
-  const [steady, wall] = [performance.now(), Date.now()];
+  const [steady, wall] = [steadyNow(), wallNow()];
   // Reading the boot clock opens a file. Between two jumps, the wall clock keeps pace with it.
   if (process.platform === "linux" && Math.abs(wall - steady - wallAhead) > JUMP_MS) {
     wallAhead = wall - steady;
-    bootAhead = measureBootAhead(() => [Date.now(), uptime() * 1_000, Date.now()], bootAhead);
+    bootAhead = measureBootAhead(() => [wallNow(), uptime() * 1_000, wallNow()], bootAhead);
   }
   return { steady, overall: wall + bootAhead };
 }

@@ -3,6 +3,7 @@
 // Only the caller refers to a `Lock`, and its state is in its acquisition. So the client notices a lock that nobody can unlock.
 
 import { inspect } from "node:util";
+import { clearTimeout, setTimeout } from "./clock.js";
 import { CALL_TIMEOUT_MS } from "./cluster.js";
 import { LockLost, unreachable } from "./errors.js";
 import { unwatch, watch } from "./garbage.js";
@@ -106,6 +107,7 @@ export class Lock {
       sequencer: grant.sequencer,
       client: session.clientName ?? "",
       isShared,
+      isAfterRelease: Boolean(grant.after_release),
       cluster: () => session.cluster,
       check: () => this.check(),
       isReleased: () => this.#isReleased,

@@ -1,7 +1,7 @@
 // @ts-check
 // Keeps the list of nodes: the endpoints of the context, and the addresses that the cluster has named.
 
-import { performance } from "node:perf_hooks";
+import { steadyNow } from "./clock.js";
 
 /** @typedef {{ members: string[], leader?: string, token_base?: number }} Addresses */
 
@@ -43,8 +43,8 @@ export class Members {
    * @param {Addresses & { leader: string }} named
    */
   learn(named) {
-    const isDue = named.leader !== this.#known.leader || performance.now() - this.#followedAt > FOLLOW_INTERVAL_MS;
-    if (isDue && this.#configured.includes(named.leader)) [this.preferred, this.#followedAt] = [named.leader, performance.now()];
+    const isDue = named.leader !== this.#known.leader || steadyNow() - this.#followedAt > FOLLOW_INTERVAL_MS;
+    if (isDue && this.#configured.includes(named.leader)) [this.preferred, this.#followedAt] = [named.leader, steadyNow()];
     this.#known = named;
   }
 }

@@ -10,6 +10,7 @@ import { badArgument, lostLock, PalisadeError, unwrapLoss } from "./errors.js";
 import { GRANT } from "./hold.js";
 import { Lock } from "./lock.js";
 import { OpenWork } from "./open-work.js";
+import { tellSkip } from "./test-run.js";
 
 /** @import { WithGrant } from "./acquisition.js" */
 /** @import { CallLimits, Calls } from "./calls.js" */
@@ -103,7 +104,10 @@ export class Attempt {
     let releaseDeadline = deadline;
     try {
       const keys = await this.#readKeys({ signal: this.#stopped.signal, deadline, outlastsOutages: true });
-      if (keys.includes(this.#key)) return false;
+      if (keys.includes(this.#key)) {
+        tellSkip(this.#lock.name, this.#key);
+        return false;
+      }
       this.#check();
       releaseDeadline = Infinity;
       await work(this.#describeRun());

@@ -1,8 +1,8 @@
 // @ts-check
 // Follows the fenced statements and transactions of a run of `once`, so that the run is recorded only after their commit.
 
-import { performance } from "node:perf_hooks";
 import { waitUntil } from "./calls.js";
+import { steadyNow } from "./clock.js";
 
 /** @typedef {Promise<unknown> | { hasWritten(): Promise<boolean> }} Item A statement or a transaction. */
 
@@ -20,6 +20,10 @@ export class OpenWork {
 
   get isEmpty() {
     return this.#items.size === 0;
+  }
+
+  get hasJobEnded() {
+    return this.#hasJobEnded;
   }
 
   /** @param {Item} item */
@@ -53,7 +57,7 @@ export class OpenWork {
   /** Leaves only the items for which the record must wait. */
   async endJob() {
     this.#hasJobEnded = true;
-    await waitUntil(performance.now() + STATEMENTS_WAIT_MS, Promise.allSettled(this.#items));
+    await waitUntil(steadyNow() + STATEMENTS_WAIT_MS, Promise.allSettled(this.#items));
     for (const item of this.#items) {
       if ("hasWritten" in item && !await item.hasWritten()) this.#items.delete(item);
     }

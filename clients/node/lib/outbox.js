@@ -2,10 +2,9 @@
 // Sends the requests of a session. One batch is under way at a time, and the next one collects meanwhile.
 // backlog.js chooses the requests of each batch, and decide.js says what happens to them afterwards.
 
-import { performance } from "node:perf_hooks";
 import process from "node:process";
-import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
 import { Backlog, RETRY_MS, sizeOf } from "./backlog.js";
+import { nextTurn, sleep, steadyNow } from "./clock.js";
 import { CALL_TIMEOUT_MS, renewHedgeDelay } from "./cluster.js";
 import { decide, isStuck } from "./decide.js";
 import { errorOf, LockLost, lostLock } from "./errors.js";
@@ -196,7 +195,7 @@ export class Outbox {
    */
   #noteFailure(acquisition, outcome) {
     const { ttl, isOver, poller } = this.#session;
-    acquisition.firstFailure ??= performance.now();
+    acquisition.firstFailure ??= steadyNow();
     const times = { ttl, firstFailure: acquisition.firstFailure, renewalSent: poller.lease?.sent.steady ?? -Infinity };
     return { ...outcome, isSessionOver: isOver, isStuck: isStuck(times) };
   }

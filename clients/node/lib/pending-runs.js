@@ -3,8 +3,8 @@
 //
 // A caller that waits for such a lock may be the one that has to commit. Node.js can't tell, so each caller waits only briefly.
 
-import { performance } from "node:perf_hooks";
 import { waitUntil } from "./calls.js";
+import { steadyNow } from "./clock.js";
 import { badArgument } from "./errors.js";
 
 /** @typedef {{ keys: string[], ended: Promise<unknown> }} PendingRun `keys` has the key of the run, and the recorded ones. */
@@ -46,7 +46,7 @@ export class PendingRuns {
     const run = runs.get(this.#idOf(name));
     if (!run) return true;
     if (timeout <= WAIT_MS) return !run.keys.includes(key);
-    await waitUntil(performance.now() + WAIT_MS, run.ended);
+    await waitUntil(steadyNow() + WAIT_MS, run.ended);
     if (runs.get(this.#idOf(name)) !== run) return true;
     if (run.keys.includes(key)) return false;
     throw badArgument(`a run of once in this process holds ${name} until its transaction ends; commit or roll back first`);

@@ -1,6 +1,7 @@
 // @ts-check
 // Renews the lease of a session, notices its end, and waits for later grants. Both use the call `poll`.
 
+import { clearInterval, clearTimeout, setInterval, setTimeout } from "./clock.js";
 import { pollHedgeDelay, pollWait, renewHedgeDelay } from "./cluster.js";
 import { LockLost, lostLock } from "./errors.js";
 import { between, describePause, Lease, now } from "./lease.js";

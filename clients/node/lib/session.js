@@ -2,7 +2,7 @@
 // outbox.js sends the session's requests, and poller.js renews its lease and waits for later grants.
 
 import { randomBytes } from "node:crypto";
-import { performance } from "node:perf_hooks";
+import { steadyNow } from "./clock.js";
 import { LockLost, lostLock, unreachable } from "./errors.js";
 import { now } from "./lease.js";
 import { Outbox } from "./outbox.js";
@@ -31,7 +31,7 @@ export class Session {
   failure;
   #lingers;
   /** When the last acquisition ended. */
-  #usedAt = performance.now();
+  #usedAt = steadyNow();
   /** The grants that wait for a renewal, because too little of the lease is left. */
   #delayed = [];
 
@@ -191,7 +191,7 @@ export class Session {
   }
 
   #wasJustUsed() {
-    return performance.now() - this.#usedAt < LINGER_MS;
+    return steadyNow() - this.#usedAt < LINGER_MS;
   }
 
   #remove(acquisition) {
@@ -199,6 +199,6 @@ export class Session {
     this.waiters.delete(acquisition);
     this.limited.delete(acquisition);
     if (acquisition.isHeld) this.holds--;
-    this.#usedAt = performance.now();
+    this.#usedAt = steadyNow();
   }
 }

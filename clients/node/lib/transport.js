@@ -6,6 +6,7 @@ import dns from "node:dns";
 import http from "node:http";
 import net from "node:net";
 import tls from "node:tls";
+import { clearTimeout, setTimeout } from "./clock.js";
 import { isDenial, PalisadeError, unreachable } from "./errors.js";
 import { now } from "./lease.js";
 import { decode } from "./response.js";

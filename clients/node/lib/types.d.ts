@@ -56,7 +56,7 @@ export type Success<Operation extends keyof Bodies> = { body: Bodies[Operation];
 export type Failure = { error: PalisadeError; status?: number; hasTimedOut?: boolean; body?: undefined };
 
 type Queued = { number: number; index: number };
-export type Granted = Queued & { token: number; slot: number; sequencer: string };
+export type Granted = Queued & { token: number; slot: number; sequencer: string; after_release?: boolean };
 type Failed = { number: number; status: number; title: string; detail: string; advice: string };
 
 /** The fields that the checked modules read in the response to each operation. */

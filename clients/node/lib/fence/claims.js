@@ -1,32 +1,70 @@
 // @ts-check
-// Claims on another connection of the pool, for a hold whose own connection is in a transaction.
+// Claims on another connection, for a hold whose own connection is in a transaction.
 
-import { performance } from "node:perf_hooks";
 import { waitUntil } from "../calls.js";
+import { steadyNow } from "../clock.js";
 
-/** @import { Link } from "./drivers.d.ts" */
+/** @import { Lender, Link } from "./drivers.d.ts" */
 
-/** All connections of the pool may wait for this claim, so the wait for a free one is short. */
+/** All connections of a pool or a pooler may wait for this claim, so the wait for a free one is short. */
 const BORROW_MS = 1_000;
+/** After a wait in vain, a pooler probably stays full for a while. Otherwise each holder would wait again. */
+const SHORT_BORROW_MS = 20;
+const FULL_MS = 10_000;
 
-/** Does nothing if the pool has no connection for it. @param {import("./holder.js").Holder} holder @param {Link} link */
+/** Until when each lender gets only the short wait. @type {WeakMap<Lender<unknown>, number>} */
+const fullUntil = new WeakMap();
+
+/**
+ * These have had a block that used a second connection beside the transaction around it. A claim in that transaction would block it.
+ * @type {WeakSet<Lender<unknown>>}
+ */
+export const needingSpares = new WeakSet();
+
+/** Does nothing if there is no connection for it. @param {import("./holder.js").Holder} holder @param {Link} link */
 export async function claimElsewhere(holder, link) {
-  const other = link.isOnlyConnection ? undefined : await borrowSoon(link);
+  const { lender } = link;
+  if (lender.hasOnlyOne) return;
+  if (lender.isFull() && !needingSpares.has(lender) && await link.claimsWellInside(holder.notes)) return;
+  const other = await borrowSoon(link);
   if (!other) return;
+  let hasCommitted = false;
   try {
-    await holder.claimOnce(() => holder.present(other.claim, { writes: false }));
-  } catch (error) {
-    await other.send("ROLLBACK").then(() => other.release(), other.release);
-    throw error;
+    await holder.claimOnce(async () => {
+      await holder.present(other.finishClaim, { writes: false });
+      hasCommitted = true;
+    });
+  } finally {
+    if (hasCommitted) other.release();
+    else await giveBack(other);
   }
-  other.release();
 }
 
 /** @param {Link} link @returns {Promise<Link | undefined>} */
 async function borrowSoon(link) {
-  let other;
-  const borrowing = link.borrowAnother().catch(() => undefined);
-  await waitUntil(performance.now() + BORROW_MS, borrowing.then((result) => (other = result)));
-  if (!other) borrowing.then((late) => late?.release());
-  return other;
+  const seemsFull = steadyNow() < (fullUntil.get(link.lender) ?? 0);
+  /** @type {{ other?: Link } | undefined} */
+  let result;
+  const borrowing = borrowForClaim(link).catch(() => undefined);
+  await waitUntil(steadyNow() + (seemsFull ? SHORT_BORROW_MS : BORROW_MS), borrowing.then((other) => (result = { other })));
+  if (result) return result.other;
+  if (!seemsFull) fullUntil.set(link.lender, steadyNow() + FULL_MS);
+  borrowing.then((late) => late && giveBack(late));
+}
+
+/** PgBouncer accepts a client although all its connections to the server are taken. Only a transaction gets one. @param {Link} link */
+async function borrowForClaim(link) {
+  const other = await link.borrowAnother();
+  try {
+    await other.beginClaim();
+    return other;
+  } catch (error) {
+    other.release(error);
+    throw error;
+  }
+}
+
+/** @param {Link} link */
+function giveBack(link) {
+  return link.send("ROLLBACK").then(() => link.release(), link.release);
 }

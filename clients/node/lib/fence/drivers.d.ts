@@ -9,11 +9,21 @@ export type Callback = (error: Error | null, ...results: unknown[]) => void;
 export type Turns = Pick<Guard, "stepAside" | "run" | "markBroken">;
 type Step<Result = unknown> = (key: Key, notes: Notes) => Promise<Result>;
 
+/** Where connections come from: a pool, or the driver itself. */
+export interface Lender<Connection> {
+  hasOnlyOne: boolean;
+  /** Returns whether `lend` would have to wait. */
+  isFull(): boolean;
+  lend(): Promise<Connection>;
+  /** With an error, this closes the connection. */
+  takeBack(connection: Connection, breakage?: unknown): void;
+}
+
 /** How the fence talks to one borrowed connection. */
 export interface Link {
   /** True if BEGIN and maintenance commit an open transaction. */
   commitsImplicitly: boolean;
-  isOnlyConnection: boolean;
+  lender: Lender<unknown>;
   /** True if the connection may have come from the pool with an open transaction. */
   mayBeInTransaction: boolean;
   onError?: (error: Error) => void;
@@ -21,9 +31,14 @@ export interface Link {
   readState(): Promise<{ isInTransaction: boolean; hasAutocommit: boolean }>;
   /** Exists if the database can tell the writes of the program from those of a check. */
   hasWritten?: () => Promise<boolean>;
-  /** Claims in a transaction of its own. */
-  claim: Step;
+  /** These two claim in a transaction of their own. */
+  beginClaim(): Promise<unknown>;
+  finishClaim: Step;
   claimInside: Step;
+  /** Returns false if it is better to wait for another connection. */
+  claimsWellInside(notes: Notes): Promise<boolean>;
+  /** Tells the database that the holds of the open transaction are released, so that a test run can name its later writes. */
+  noteRelease?: () => Promise<unknown>;
   /** Fails if the open transaction can't see the claim. */
   checkSnapshot?: (notes: Notes) => Promise<void>;
   /** Returns false if the next statement needs another check. */
@@ -40,6 +55,9 @@ export interface Link {
 
 export interface PgPool extends EventEmitter {
   options?: { max: number };
+  totalCount: number;
+  idleCount: number;
+  waitingCount: number;
   connect(): Promise<PgClient>;
   query(...values: unknown[]): unknown;
   end(callback?: Callback): unknown;
@@ -49,6 +67,8 @@ export interface PgClient extends EventEmitter {
   connection?: EventEmitter & { parsedStatements: Record<string, string> };
   readyForQuery?: boolean;
   processID?: number;
+  _ending?: boolean;
+  connect(callback?: Callback): Promise<unknown> | undefined;
   getTransactionStatus?(): string;
   query(config: string | PgConfig, values?: unknown[], callback?: Callback): Promise<{ rows: Record<string, string>[] }>;
   release(reason: unknown): void;
@@ -82,6 +102,8 @@ export interface MysqlOptions {
 /** Only mysql2 has `promise`. */
 export interface MysqlPool extends EventEmitter {
   config?: { connectionLimit: number };
+  _allConnections?: { length: number };
+  _freeConnections?: { length: number };
   getConnection(callback: (error: Error | null, connection: MysqlConnection) => void): void;
   end(callback?: Callback): void;
   promise(Promises?: PromiseConstructor): object;
@@ -91,6 +113,9 @@ export interface MysqlPool extends EventEmitter {
 export interface MysqlConnection extends EventEmitter {
   query(options: MysqlOptions, callback?: Callback): EventEmitter;
   format(sql: string, values?: unknown, namedPlaceholders?: boolean): string;
+  connect(callback?: Callback): void;
+  end(...values: unknown[]): unknown;
+  promise(Promises?: PromiseConstructor): object;
   pause(): void;
   resume(): void;
   release(): void;

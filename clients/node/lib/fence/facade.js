@@ -1,7 +1,7 @@
 // @ts-check
 // Builds the objects that stand in for the pool and the connections of a driver.
 
-import process from "node:process";
+import { nextTick } from "../clock.js";
 import { bound } from "../scope.js";
 
 /** @import { EventEmitter } from "node:events" */
@@ -75,8 +75,8 @@ export function cached(create) {
 export function deliver(promise, callback, toArguments = (result) => [result]) {
   if (!callback) return promise;
   promise.then(
-    (result) => process.nextTick(callback, null, ...toArguments(result)),
-    (error) => process.nextTick(callback, error),
+    (result) => nextTick(callback, null, ...toArguments(result)),
+    (error) => nextTick(callback, error),
   );
 }
 

@@ -7,7 +7,7 @@
 import { readFileSync } from "node:fs";
 import { checkOptions, checkWork } from "../arguments.js";
 import { connect } from "../client.js";
-import { badArgument } from "../errors.js";
+import { badArgument, PalisadeError } from "../errors.js";
 import { GRANT } from "../hold.js";
 import { currentBlocks, inBlock } from "../scope.js";
 import { Binding } from "./binding.js";
@@ -28,9 +28,12 @@ import { postgres } from "./postgres.js";
  * @property {string} name
  * @property {(db: any, sql: string) => Promise<void>} install
  * @property {(db: any, protection: Protection) => Promise<void>} protect
+ * @property {(db: any, protection: Protection) => Promise<void>} [report]
+ * @property {(db: any, tables: string[]) => Promise<void>} [unprotect]
  * @property {(db: any, step: Step, key: Key, notes: Notes) => Promise<void>} call
  * @property {(pool: any) => object} coreOf Returns the pool without its layer of promises.
- * @property {(pool: any, binding: Binding) => object} wrap
+ * @property {(db: any, binding: Binding, create?: () => any) => object} wrap
+ * @property {(module: unknown, wrap: import("./modules.js").Wrap) => object | undefined} wrapModule
  */
 
 /** The binding of each wrapped pool. A second `wrap` extends it, so a connection has one guard. @type {WeakMap<object, Binding>} */
@@ -73,27 +76,52 @@ export class Fence {
   }
 
   /** @param {Queryable} db @param {string | string[]} tables @param {{ roles?: string | string[] }} options */
+  async report(db, tables, options = {}) {
+    checkQueryable(db);
+    if (!this.#driver.report) throw badArgument("only PostgreSQL has the step that reports; call protect");
+    await this.#driver.report(db, await this.#protection(tables, options));
+  }
+
+  /** @param {Queryable} db @param {string | string[]} tables @param {{ roles?: string | string[] }} options */
   async protect(db, tables, options = {}) {
     checkQueryable(db);
+    await this.#driver.protect(db, await this.#protection(tables, options));
+  }
+
+  /** @param {Queryable} db @param {string | string[]} tables */
+  async unprotect(db, tables) {
+    checkQueryable(db);
+    if (!this.#driver.unprotect) {
+      throw badArgument("unprotect needs PostgreSQL; in MySQL, drop the triggers whose names start with palisade_");
+    }
+    await this.#driver.unprotect(db, namesOf("tables", tables));
+  }
+
+  /** @param {string | string[]} tables @param {{ roles?: string | string[] }} options */
+  async #protection(tables, options) {
     checkOptions(options, ["roles"]);
     const names = { tables: namesOf("tables", tables), roles: namesOf("roles", options.roles ?? []) };
     if (names.tables.length === 0) throw badArgument("protect needs at least one table");
-    const cluster = this.#rules.cluster ?? await connect().clusterId();
-    await this.#driver.protect(db, { ...names, cluster, patterns: this.#rules.patterns });
+    return { ...names, cluster: this.#rules.cluster ?? await askForCluster(), patterns: this.#rules.patterns };
   }
 
-  /** @param {Queryable} pool @param {[Hold?]} hold An undefined hold is an error, because the pool would stay unfenced. */
-  wrap(pool, ...hold) {
+  /** @param {Queryable} target @param {[Hold?]} hold An undefined hold is an error, because the pool would stay unfenced. */
+  wrap(target, ...hold) {
+    const constant = hold.length > 0 ? this.#grantOf(hold[0]) : undefined;
+    return this.#driver.wrapModule(target, (db, create) => this.#wrap(db, constant, create)) ?? this.#wrap(target, constant);
+  }
+
+  /** @param {Queryable} pool @param {Grant | undefined} constant @param {() => object} [create] */
+  #wrap(pool, constant, create) {
     checkQueryable(pool);
     const core = this.#driver.coreOf(pool) ?? pool;
     const inner = bindings.get(core) ?? new Binding(core);
-    const constant = hold.length > 0 ? this.#grantOf(hold[0]) : undefined;
     const current = () => {
       const grant = constant ?? this.#attachedGrant();
       return grant && this.#holdersOf(grant)(inner.pool);
     };
     const binding = inner.with({ isConstant: Boolean(constant), current });
-    const wrapped = this.#driver.wrap(pool, binding);
+    const wrapped = this.#driver.wrap(pool, binding, create);
     bindings.set(this.#driver.coreOf(wrapped), binding);
     return wrapped;
   }
@@ -140,6 +168,16 @@ export class Fence {
     if (!grant) throw badArgument("the hold must be a lock, a run of `once`, or the result of holdFromEnvironment()");
     checkGrant(this.#rules, grant);
     return grant;
+  }
+}
+
+async function askForCluster() {
+  try {
+    return await connect().clusterId();
+  } catch (error) {
+    if (!(error instanceof PalisadeError)) throw error;
+    const advice = "Run tests with `palisade dev -- COMMAND`. Otherwise choose a context, or give the fence a `cluster`.";
+    throw new PalisadeError(error.code, `protecting a table needs the cluster's ID, but ${error.detail}`, advice);
   }
 }
 

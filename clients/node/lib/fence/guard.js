@@ -4,10 +4,9 @@
 // Programs can send statements without waiting for earlier ones. So the statements take turns here, and the driver gets each one
 // only after its check has succeeded. Statements without a hold go straight to the driver, and the guard later asks what they did.
 
-import { performance } from "node:perf_hooks";
-import { waitUntil } from "../calls.js";
 import { LockLost, PalisadeError } from "../errors.js";
 import { endsSession, explainLone, refusal } from "./errors.js";
+import { findLoss } from "./inquiry.js";
 import { Transaction } from "./transaction.js";
 import { runUnborrowed } from "./unborrowed.js";
 
@@ -17,9 +16,6 @@ import { runUnborrowed } from "./unborrowed.js";
 /** @typedef {import("./statements.js").Classification & { text: string }} Description */
 /** @typedef {Description | (() => Description | Promise<Description>)} Describe A function runs in the turn of its statement. */
 /** @typedef {Description & { holds: Holds, perform: () => unknown }} Statement */
-
-/** How long a statement whose session has ended waits to learn whether a newer holder was the cause. */
-const INQUIRY_MS = 5_000;
 
 export class Guard {
   /** True once the program has released the connection. */
@@ -83,6 +79,8 @@ export class Guard {
    * @param {() => Promise<T>} perform @returns {Promise<T | undefined>}
    */
   run(holds, describe, perform) {
+    // An ORM closes a connection as soon as its session has ended, but the transaction goes on using it.
+    if (this.#isReleased && holds.length > 0 && endsSession(this.#breakage)) return this.#explainEnd(holds);
     if (this.#isReleased) return runUnborrowed(holds, describe, perform);
     const result = this.#runChecked(holds, describe, perform) ?? this.#enqueue(async () => {
       if (this.#failedBegin && this.#finished < this.#failedBegin.upTo) throw this.#failedBegin.error;
@@ -190,24 +188,16 @@ export class Guard {
     if (!this.#breakage || this.#hasSentCommit || this.#isClosed || error instanceof PalisadeError) return error;
     // The pool may have no room for another connection until this one is gone.
     this.#giveBack();
-    /** @type {unknown} */
-    let loss;
-    const inquiry = this.#checkElsewhere(holders).catch((failure) => (loss = failure));
-    await waitUntil(performance.now() + INQUIRY_MS, inquiry);
-    if (!(loss instanceof LockLost)) return error;
+    const loss = await findLoss(this.#link, holders);
+    if (!loss) return error;
     this.#breakage = loss;
     if (this.#transaction) this.#transaction.failure = loss;
     return loss;
   }
 
-  /** @param {Holder[]} holders */
-  async #checkElsewhere(holders) {
-    const other = await this.#link.borrowAnother();
-    try {
-      for (const holder of holders) await holder.present(other.beginAndShare, { writes: true });
-    } finally {
-      await other.send("ROLLBACK").then(() => other.release(), other.release);
-    }
+  /** @param {Holds} holds @returns {Promise<never>} */
+  async #explainEnd(holds) {
+    throw await findLoss(this.#link, holds.map(({ holder }) => holder)) ?? this.#breakage;
   }
 
   /** @param {Statement} statement */
@@ -293,7 +283,7 @@ export class Guard {
   async #sendClaim(holder) {
     if (this.#breakage) throw this.#breakage;
     try {
-      await this.#untilDestroyed(holder.present(this.#link.claim, { writes: false }));
+      await this.#untilDestroyed(this.#link.beginClaim().then(() => holder.present(this.#link.finishClaim, { writes: false })));
     } catch (error) {
       await this.#rollBack();
       throw error;

@@ -1,16 +1,21 @@
 // @ts-check
 // Presents the token of one hold to one fence, and handles a rejection.
 
-import { performance } from "node:perf_hooks";
 import process from "node:process";
-import { setTimeout as sleep } from "node:timers/promises";
 import { waitUntil } from "../calls.js";
+import { sleep, steadyNow } from "../clock.js";
 import { claimsOf, clusterIdOf } from "../hold.js";
+import { PRIVATE_CLUSTER } from "../test-run.js";
 import { explain, FenceError, refusal, rejectionIn, StaleToken } from "./errors.js";
 
 /** @import { Grant } from "../hold.js" */
 /** @import { Rules } from "./fence.js" */
-/** @typedef {{ schema?: string, claimId?: string }} Notes The schema of the fence in PostgreSQL, and the transaction of the claim. */
+/**
+ * @typedef {object} Notes
+ * @property {string} [schema] The schema of the fence in PostgreSQL.
+ * @property {string} [claimId] The transaction of the claim.
+ * @property {boolean} [isAfterRelease]
+ */
 /** @typedef {[cluster: string, lock: string, slot: number, token: number]} Key */
 
 /** A rejection reaches the program only after its report, because the program may exit at once. This limits the delay. */
@@ -45,6 +50,8 @@ export class Holder {
   hasClaimed = false;
   /** @type {Notes} */
   notes = {};
+  /** The transaction that was open before the claim, until it ends. @type {object | undefined} */
+  enclosing;
   #rules;
   /** @type {string | undefined} */
   #cluster;
@@ -60,6 +67,12 @@ export class Holder {
     checkGrant(rules, grant);
     this.grant = grant;
     this.#rules = rules;
+    this.notes.isAfterRelease = grant.isAfterRelease;
+  }
+
+  /** True if this is a hold of a private cluster, and the program has left the block of its lock. */
+  get hasEndedInTest() {
+    return Boolean(this.#cluster?.startsWith(PRIVATE_CLUSTER) && (this.isReleased || this.grant.openWork?.hasJobEnded));
   }
 
   get isReleased() {
@@ -109,7 +122,7 @@ export class Holder {
 
   /** @param {Promise<void>} ended */
   async #waitForOpenClaim(ended) {
-    await waitUntil(performance.now() + OWN_CLAIM_WAIT_MS, ended);
+    await waitUntil(steadyNow() + OWN_CLAIM_WAIT_MS, ended);
     if (this.#openClaim?.ended !== ended) return;
     throw refusal(`a second connection of ${this}, because its claim is in an open transaction`, "Commit that one first.");
   }
@@ -126,6 +139,7 @@ export class Holder {
 
   /** @param {object} transaction */
   noteEndOf(transaction) {
+    if (this.enclosing === transaction) this.enclosing = undefined;
     if (this.#openClaim?.transaction !== transaction) return;
     this.#openClaim.end();
     this.#openClaim = undefined;
@@ -155,7 +169,7 @@ export class Holder {
   async noteRejection(error) {
     const rejection = rejectionIn(error, this.grant);
     if (!rejection) return error;
-    this.grant.report = Promise.race([this.#report(rejection), sleep(REPORT_WAIT_MS, undefined, { ref: false })]);
+    this.grant.report = Promise.race([this.#report(rejection), sleep(REPORT_WAIT_MS, { keepsAlive: false })]);
     this.grant.lose(rejection);
     await this.grant.report;
     return rejection;

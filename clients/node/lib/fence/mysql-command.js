@@ -2,8 +2,8 @@
 // Implements the object that `query` and `execute` of a MySQL driver return. It ends only after the guard's commit.
 
 import { EventEmitter } from "node:events";
-import process from "node:process";
 import { Readable } from "node:stream";
+import { nextTick } from "../clock.js";
 import { refusal } from "./errors.js";
 import { bindEvents, called } from "./facade.js";
 
@@ -31,7 +31,7 @@ export class Command extends EventEmitter {
     if (typeof options.sql !== "string") throw new TypeError("the SQL must be a string");
     const command = new Command(options, typeof values === "function" ? values : callback);
     /** @type {Callback} */
-    const finish = (...outcome) => process.nextTick(() => command.#finish(...outcome));
+    const finish = (...outcome) => nextTick(() => command.#finish(...outcome));
     run(command).then((results = [{ affectedRows: 0 }]) => finish(null, ...results), finish);
     return command.#callback ? command : bindEvents(command);
   }

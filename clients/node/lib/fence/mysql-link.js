@@ -2,26 +2,25 @@
 // Sends the statements of the fence itself to MySQL. sql/mysql.sql compares the tokens.
 
 import { Buffer } from "node:buffer";
-import { outsideBlocks } from "../scope.js";
 import { called } from "./facade.js";
 
-/** @import { Callback, Link, MysqlConnection, MysqlOptions, MysqlPool } from "./drivers.d.ts" */
+/** @import { Callback, Lender, Link, MysqlConnection, MysqlOptions } from "./drivers.d.ts" */
 
 /** The flags in the status that the server sends with each result. */
 const IN_TRANSACTION = 1;
 const AUTOCOMMIT = 2;
 
-/** @param {MysqlPool} pool @param {MysqlConnection} connection @returns {Link} */
-export function linkTo(pool, connection) {
+/** @param {Lender<MysqlConnection>} lender @param {MysqlConnection} connection @returns {Link} */
+export function linkTo(lender, connection) {
   /** @param {Error} error */
   const onError = (error) => link.onError?.(error);
   connection.on("error", onError);
   /** @type {Link} */
   const link = {
     commitsImplicitly: true,
-    isOnlyConnection: pool.config?.connectionLimit === 1,
+    lender,
     // Asking costs a round trip. A program can keep a transaction on the pool itself only if that has one connection.
-    mayBeInTransaction: pool.config?.connectionLimit === 1,
+    mayBeInTransaction: lender.hasOnlyOne,
     send: (sql) => send(connection, sql),
     async readState() {
       const { serverStatus } = await send(connection, "DO 0");
@@ -29,34 +28,32 @@ export function linkTo(pool, connection) {
     },
     share: (key) => call(connection, "share", key).then(() => true),
     beginAndShare: (key, notes) => send(connection, "START TRANSACTION").then(() => link.share(key, notes)),
-    // Only a claim outside a transaction can end the sessions of earlier holders.
-    claim: (key) => call(connection, "claim", key).then(() => send(connection, "COMMIT")),
+    beginClaim: () => Promise.resolve(),
+    finishClaim: (key, notes) => call(connection, "claim", key, notes).then(() => send(connection, "COMMIT")),
     claimInside: (key) => call(connection, "claim", key),
+    // Only a claim outside a transaction can end the sessions of a frozen holder.
+    claimsWellInside: ({ isAfterRelease }) => Promise.resolve(Boolean(isAfterRelease)),
     release(breakage) {
-      if (breakage) return outsideBlocks(() => connection.destroy());
-      connection.off("error", onError);
-      outsideBlocks(() => connection.release());
+      if (!breakage) connection.off("error", onError);
+      lender.takeBack(connection, breakage);
     },
-    borrowAnother: async () => linkTo(pool, await connectionOf(pool)),
+    borrowAnother: async () => linkTo(lender, await lender.lend()),
   };
   return link;
 }
 
-/** @param {MysqlConnection} connection @param {import("./fence.js").Step} step @param {import("./holder.js").Key} key */
-export async function call(connection, step, [cluster, lock, slot, token]) {
+/**
+ * @param {MysqlConnection} connection @param {import("./fence.js").Step} step @param {import("./holder.js").Key} key
+ * @param {import("./holder.js").Notes} notes
+ */
+export async function call(connection, step, [cluster, lock, slot, token], notes = {}) {
+  if (step === "claim" && notes.isAfterRelease) await send(connection, `SET @palisade_after_release = ${token}`);
   await send(connection, `CALL palisade_${step}(${hex(cluster)}, _utf8mb4 ${hex(lock)}, ${slot}, ${token})`);
 }
 
 /** Hex means the same with each SQL mode and each `queryFormat`. @param {string} text */
 export function hex(text) {
   return `X'${Buffer.from(text).toString("hex")}'`;
-}
-
-/** @param {MysqlPool} pool @returns {Promise<MysqlConnection>} */
-export function connectionOf(pool) {
-  return new Promise((resolve, reject) => {
-    outsideBlocks(() => pool.getConnection((error, connection) => error ? reject(error) : resolve(connection)));
-  });
 }
 
 /** @param {MysqlConnection} connection @param {string} sql @returns {Promise<any>} */

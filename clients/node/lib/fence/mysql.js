@@ -8,8 +8,10 @@ import { bound, outsideBlocks } from "../scope.js";
 import { followed } from "./binding.js";
 import { bindEvents, cached, called, deliver, facadeOf, listenerMethods } from "./facade.js";
 import { Guard } from "./guard.js";
+import { mysqlPoolLender, singleLender } from "./lenders.js";
+import { wrapMysqlModule } from "./modules.js";
 import { Command } from "./mysql-command.js";
-import { call, connectionOf, linkTo, queryVerbatim, send } from "./mysql-link.js";
+import { call, linkTo, queryVerbatim, send } from "./mysql-link.js";
 import { protect } from "./mysql-triggers.js";
 import { classify } from "./statements.js";
 import { UNBORROWED } from "./unborrowed.js";
@@ -22,7 +24,8 @@ import { UNBORROWED } from "./unborrowed.js";
 export const mysql = {
   name: "mysql",
   coreOf,
-  call: (db, step, key) => call(coreOf(db), step, key),
+  wrapModule: wrapMysqlModule,
+  call: (db, step, key, notes) => call(coreOf(db), step, key, notes),
   protect: (db, protection) => withConnection(db, (connection) => protect(connection, protection)),
 
   async install(db, sql) {
@@ -33,10 +36,13 @@ export const mysql = {
     });
   },
 
-  wrap(pool, binding) {
-    if (typeof pool?.getConnection !== "function") throw badArgument("a fence for MySQL wraps a pool of mysql or mysql2");
-    const facade = wrapPool(/** @type {MysqlPool} */ (binding.pool), binding);
-    return coreOf(pool) === pool ? facade : facade.promise(pool.Promise);
+  wrap(db, binding, create) {
+    const core = /** @type {any} */ (binding.pool);
+    if (!core.getConnection && (!core.beginTransaction || core._pool)) {
+      throw badArgument("a fence for MySQL wraps the module mysql or mysql2, a pool, or a connection that belongs to no pool");
+    }
+    const facade = core.getConnection ? wrapPool(core, binding) : wrapSingle(core, binding, create);
+    return coreOf(db) === db ? facade : facade.promise(db.Promise);
   },
 };
 
@@ -49,7 +55,7 @@ function coreOf(db) {
 async function withConnection(db, work) {
   const core = coreOf(db);
   if (!core.getConnection) return await work(core);
-  const connection = await connectionOf(core);
+  const connection = await mysqlPoolLender(core).lend();
   await work(connection).finally(() => connection.release());
 }
 
@@ -61,7 +67,7 @@ function wrapPool(pool, binding) {
   const lend = (connection) => {
     // With a constant hold, a released connection stays released, even if the pool lends it again.
     const wrapper = binding.isConstant ? wrapConnection(connection, binding) : wrapperOf(connection);
-    return wrapper.lend(new Guard(linkTo(pool, connection)));
+    return wrapper.lend(new Guard(linkTo(mysqlPoolLender(pool), connection)));
   };
   return facadeOf(pool, {
     ...listenerMethods(pool, (value) => typeof value?.query === "function" ? wrapperOf(value).facade : value),
@@ -72,7 +78,7 @@ function wrapPool(pool, binding) {
     }),
     /** @param {Callback} [callback] */
     getConnection(callback) {
-      if (!callback) return connectionOf(pool).then(lend);
+      if (!callback) return mysqlPoolLender(pool).lend().then(lend);
       const done = bound(callback);
       outsideBlocks(() => pool.getConnection((error, connection) => error ? done(error) : done(null, lend(connection))));
     },
@@ -82,8 +88,27 @@ function wrapPool(pool, binding) {
   });
 }
 
-/** @param {MysqlConnection} connection @param {Binding} binding */
-function wrapConnection(connection, binding) {
+/**
+ * Wraps a connection that belongs to no pool.
+ * @param {MysqlConnection} connection @param {Binding} binding @param {() => MysqlConnection} [create]
+ */
+function wrapSingle(connection, binding, create) {
+  const lender = singleLender(connection, create, (each) => each.destroy());
+  const guard = new Guard(linkTo(lender, connection));
+  const own = {
+    release: undefined,
+    connect: (/** @type {unknown[]} */ ...given) => void callPlainly(connection, "connect", given),
+    /** @param {unknown[]} given */
+    end(...given) {
+      const values = given.map(bound);
+      Promise.resolve(guard.release()).then(() => callPlainly(connection, "end", values));
+    },
+  };
+  return wrapConnection(connection, binding, own).lend(guard);
+}
+
+/** @param {MysqlConnection} connection @param {Binding} binding @param {object} own Replaces further members. */
+function wrapConnection(connection, binding, own = {}) {
   /** @type {Turns} */
   let guard = UNBORROWED;
   const statements = new OpenStatements();
@@ -111,6 +136,7 @@ function wrapConnection(connection, binding) {
       owner().destroy();
       statements.drop();
     },
+    ...own,
   });
   /** @param {Guard} next */
   const lend = (next) => {
@@ -171,8 +197,8 @@ function prepare(facade, connection, options, callback) {
 
 /** @param {MysqlPool} pool @param {Statement} statement */
 async function runOnce(pool, statement) {
-  const connection = await connectionOf(pool);
-  const guard = new Guard(linkTo(pool, connection), { isForOneStatement: true });
+  const connection = await mysqlPoolLender(pool).lend();
+  const guard = new Guard(linkTo(mysqlPoolLender(pool), connection), { isForOneStatement: true });
   try {
     return await run(connection, guard, statement);
   } finally {

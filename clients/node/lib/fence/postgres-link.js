@@ -3,11 +3,11 @@
 
 import { Buffer } from "node:buffer";
 import { randomBytes } from "node:crypto";
-import { outsideBlocks } from "../scope.js";
+import { isTestRun, START, tell } from "../test-run.js";
 import { refusal } from "./errors.js";
 import { cached } from "./facade.js";
 
-/** @import { Link, PgClient, PgPool } from "./drivers.d.ts" */
+/** @import { Lender, Link, PgClient, PgPool } from "./drivers.d.ts" */
 /** @import { Key, Notes } from "./holder.js" */
 
 const SCHEMA = `SELECT coalesce(to_regnamespace(substring(v.prosrc, '/[*] in (.*) [*]/')), n.oid::regnamespace)::text AS name
@@ -42,8 +42,24 @@ const sessionOf = cached((/** @type {PgClient} */ client) => {
   return session;
 });
 
-/** @param {PgPool} pool @param {PgClient} client @returns {Link} */
-export function linkTo(pool, client) {
+/** @type {(db: PgPool | PgClient) => unknown} */
+const passOnNotes = cached((db) => {
+  if ("totalCount" in db) return db.on("acquire", passOnNotes);
+  return db.on?.("notice", ({ message }) => message?.startsWith(START) && tell(message.split("\n")[0]));
+});
+
+/** Passes on the notes that the fence sends during a test run. @param {PgPool | PgClient} db */
+export function listenInTests(db) {
+  if (isTestRun()) passOnNotes(db);
+}
+
+/** After a release, a setting gives the transactions of earlier holders more time for their commit. @param {Notes} notes */
+export function claimArguments({ isAfterRelease }) {
+  return `$1, $2, $3, ${isAfterRelease ? "set_config('palisade.after_release', $4, true)::bigint" : "$4"}`;
+}
+
+/** @param {Lender<PgClient>} lender @param {PgClient} client @returns {Link} */
+export function linkTo(lender, client) {
   /** @param {Error} error */
   const onError = (error) => link.onError?.(error);
   // A newer holder can end this session. Without a listener, that would end the process.
@@ -51,7 +67,7 @@ export function linkTo(pool, client) {
   /** @type {Link} */
   const link = {
     commitsImplicitly: false,
-    isOnlyConnection: pool.options?.max === 1,
+    lender,
     mayBeInTransaction: sessionOf(client).status !== "I",
     send: (sql) => client.query(sql),
     readState: async () => ({ isInTransaction: await isInTransaction(client), hasAutocommit: true }),
@@ -60,14 +76,17 @@ export function linkTo(pool, client) {
     beginAndShare: (key, notes) => beginAndShare(client, key, notes),
     deferBegin,
     shareIfWritten: (key, notes) => hasRow(client, shareIf(HAS_ID, valuesOf(key), notes)),
-    claim: (key, notes) => claimAlone(client, key, notes),
+    beginClaim: () => client.query("BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE"),
+    finishClaim: (key, notes) => finishClaim(client, key, notes),
     claimInside: (key, notes) => claimInside(client, key, notes),
+    claimsWellInside: () => claimsWellInside(client),
+    noteRelease: () => client.query("SELECT set_config('palisade.released', current_setting('palisade.shared', true), true)"),
     checkSnapshot: (notes) => checkSnapshot(client, notes),
     release(breakage) {
       if (!breakage) client.off("error", onError);
-      outsideBlocks(() => client.release(breakage));
+      lender.takeBack(client, breakage);
     },
-    borrowAnother: async () => linkTo(pool, await outsideBlocks(() => pool.connect())),
+    borrowAnother: async () => linkTo(lender, await lender.lend()),
   };
   return link;
 }
@@ -142,15 +161,21 @@ async function isInTransaction(client) {
 /** Returns the ID of the transaction. @param {PgClient} client @param {Key} key @param {Notes} notes */
 async function claim(client, key, notes) {
   const name = await qualified(client, "palisade_claim", notes);
-  const { rows } = await client.query(`SELECT ${name}($1, $2, $3, $4), pg_current_xact_id()::text AS id`, key);
+  const { rows } = await client.query(`SELECT ${name}(${claimArguments(notes)}), pg_current_xact_id()::text AS id`, key);
   return rows[0].id;
 }
 
 /** @param {PgClient} client @param {Key} key @param {Notes} notes */
-async function claimAlone(client, key, notes) {
-  await client.query("BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE");
+async function finishClaim(client, key, notes) {
   notes.claimId = await claim(client, key, notes);
   await client.query("COMMIT");
+}
+
+/** Unlike a query, SHOW takes no snapshot. @param {PgClient} client */
+async function claimsWellInside(client) {
+  /** @param {string} name */
+  const show = async (name) => (await client.query(`SHOW ${name}`)).rows[0][name];
+  return /^read /.test(await show("transaction_isolation")) && await show("transaction_read_only") === "off";
 }
 
 /** @param {PgClient} client @param {Key} key @param {Notes} notes */

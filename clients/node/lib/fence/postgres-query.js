@@ -1,7 +1,7 @@
 // @ts-check
 // Gives each form of a query of pg to the guard: texts, configs, cursors, streams and COPY.
 
-import process from "node:process";
+import { nextTick } from "../clock.js";
 import { bound } from "../scope.js";
 import { followed } from "./binding.js";
 import { refusal } from "./errors.js";
@@ -97,9 +97,9 @@ function submit({ client, guard, holds }, submittable, callback) {
     Object.assign(submittable, { handleError, handleReadyForQuery });
     // A cursor answers an error with a message to the server, which would confuse the driver after a failed commit.
     if (state === "complete" && error) guard.markBroken(error);
-    if (state !== "failed" && error) process.nextTick(() => submittable.handleError(error, client.connection));
+    if (state !== "failed" && error) nextTick(() => submittable.handleError(error, client.connection));
     if (error) state = "failed";
-    else if (state === "complete" || !wasClosed()) process.nextTick(() => submittable.handleReadyForQuery(client.connection));
+    else if (state === "complete" || !wasClosed()) nextTick(() => submittable.handleReadyForQuery(client.connection));
   };
   const running = guard.run(holds, () => describe(client, cursor), perform);
   followed(holds, running.then(() => finish(), finish));

@@ -2,7 +2,7 @@
 // Keeps the holds of one open transaction, and checks their tokens in it.
 
 import { LockLost, PalisadeError } from "../errors.js";
-import { claimElsewhere } from "./claims.js";
+import { claimElsewhere, needingSpares } from "./claims.js";
 import { refusal } from "./errors.js";
 
 /** @import { Holds, Source } from "./binding.js" */
@@ -62,6 +62,7 @@ export class Transaction {
     for (const { source, holder } of added) {
       this.#members.unshift({ source, holder, seesClaim: false, lastWork: 0 });
       holder.grant.openWork?.add(this);
+      if (holder.enclosing && holder.enclosing !== this) needingSpares.add(this.#link.lender);
     }
   }
 
@@ -96,13 +97,19 @@ export class Transaction {
       if (!this.failure && !member.isChecked) await this.#check(member);
     }
     if (this.failure) throw this.failure;
+    if (this.#hidesTestWrites(holds)) await this.#link.noteRelease?.();
     this.#noteWork(holds, text);
+  }
+
+  /** A test often runs in one transaction. That keeps the token of a job, and so would hide later writes without one. @param {Holds} holds */
+  #hidesTestWrites(holds) {
+    return holds.length === 0 && this.#members.length > 0 && this.#members.every(({ holder }) => holder.hasEndedInTest);
   }
 
   /** Works like `admit` if that needs no statement, and otherwise returns false. @param {Holds} holds @param {string} text */
   admitAtOnce(holds, text) {
     if (this.failure || holds.some(({ source, holder }) => this.#holderOf(source) !== holder)) return false;
-    if (this.#members.some(({ holder, isChecked }) => !isChecked || holder.loss())) return false;
+    if (this.#members.some(({ holder, isChecked }) => !isChecked || holder.loss()) || this.#hidesTestWrites(holds)) return false;
     this.#noteWork(holds, text);
     return true;
   }
@@ -157,6 +164,7 @@ export class Transaction {
     const { holder } = member;
     // A claim on another connection would wait for this transaction, and then end its session.
     const blocksClaim = this.#members.some((other) => other.wasChecked && other.holder.hasLockOf(holder));
+    if (!holder.hasClaimed) holder.enclosing = this;
     if (!holder.hasClaimed && !blocksClaim) await claimElsewhere(holder, this.#link);
     if (holder.hasClaimed) {
       await this.#link.checkSnapshot?.(holder.notes);

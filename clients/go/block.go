@@ -101,8 +101,9 @@ func (b *binding) claimOf(hold Hold) *poolClaim {
 type wrapping struct {
 	store    store
 	bindings []*binding
-	// spare is nil if there is no way to get another connection.
-	spare bridge.Spare
+	spares   *spares
+	// isInTests is set for a pool of pgx under a private cluster.
+	isInTests bool
 }
 
 func (w wrapping) IsInBlock(ctx context.Context) bool {
@@ -114,11 +115,18 @@ func (w wrapping) IsInBlock(ctx context.Context) bool {
 	return false
 }
 
-func (w wrapping) NewGate(link bridge.Link) bridge.Gate { return &gate{wrapping: w, link: link} }
+func (w wrapping) NeedsGate(ctx context.Context) bool { return w.IsInBlock(ctx) || w.isInTests }
+
+func (w wrapping) NewGate(link bridge.Link) bridge.Gate {
+	if w.isInTests {
+		listenInTests(w.store, link)
+	}
+	return &gate{wrapping: w, link: link}
+}
 
 func init() {
-	bridge.NewPool = func(fences any, spare bridge.Spare) bridge.Pool {
-		w := wrapping{store: postgres, spare: spare}
+	bridge.NewPool = func(fences any, lender bridge.Lender) bridge.Pool {
+		w := wrapping{store: postgres, spares: &spares{lender: lender}, isInTests: isTestRun()}
 		for _, fence := range fences.([]*Fence) {
 			w.bindings = append(w.bindings, &binding{fence: fence})
 		}

@@ -4,17 +4,8 @@ package palisade
 
 import (
 	"context"
-	"errors"
 	"sync/atomic"
-	"time"
-
-	"palisade.example/palisade/internal/bridge"
 )
-
-// spareWait limits the wait for a second connection. The caller may have the only one of its pool.
-const spareWait = time.Second
-
-var errNoSpare = errors.New("no other connection is free")
 
 // claimCount counts the claims of this process. It shows whether a snapshot is older than a claim.
 var claimCount atomic.Int64
@@ -24,6 +15,8 @@ type poolClaim struct {
 	turn chan struct{}
 	// number is the claim's place in claimCount, or 0 until it has committed.
 	number atomic.Int64
+	// isEnclosed is set while a transaction is open that began before the claim.
+	isEnclosed atomic.Bool
 	// guard is set before number. It lacks its hold, because a holdState must not point to that.
 	guard guard
 }
@@ -77,6 +70,9 @@ func (g *gate) claimHere(ctx context.Context) error {
 		if err := requireHeld(u.hold); err != nil {
 			return err
 		}
+		if b.claimOf(u.hold).isEnclosed.Load() {
+			g.spares.areNeeded.Store(true)
+		}
 		if err := u.claimWith(ctx, func(held *guard) error { return held.claimAndCommit(ctx, g.link) }); err != nil {
 			return err
 		}
@@ -98,6 +94,10 @@ func (g *gate) claimLate(ctx context.Context, u *use) error {
 		if err := g.requireFreshReads(ctx); err != nil {
 			return err
 		}
+	}
+	if c.number.Load() == 0 {
+		c.isEnclosed.Store(true)
+		g.tx.enclosed = append(g.tx.enclosed, c)
 	}
 	err := u.claimWith(ctx, func(held *guard) error { return g.claimElsewhere(ctx, held) })
 	if err != errNoSpare {
@@ -139,43 +139,20 @@ func (g *gate) claimInside(ctx context.Context, u *use) error {
 }
 
 func (g *gate) claimElsewhere(ctx context.Context, held *guard) error {
-	if g.spare == nil {
+	other, exists := g.spares.borrow(ctx, g.store, func() bool { return g.claimsWellInside(ctx, held) })
+	if !exists {
 		return errNoSpare
 	}
-	waiting, cancel := context.WithTimeout(outsideBlocks(ctx), spareWait)
-	defer cancel()
-	offers := make(chan spareLink)
-	// Some drivers ignore the context while they connect.
-	go offerSpare(waiting, g.spare, offers)
-	select {
-	case other, exists := <-offers:
-		if exists {
-			defer other.release()
-			return held.claimAndCommit(ctx, other.Link)
-		}
-	case <-waiting.Done():
-	}
-	return errNoSpare
+	defer other.release()
+	return held.finishClaim(ctx, other.Link)
 }
 
-type spareLink struct {
-	bridge.Link
-	release func()
-}
-
-func offerSpare(ctx context.Context, spare bridge.Spare, offers chan<- spareLink) {
-	defer close(offers)
-	link, release, err := spare(ctx)
-	if err != nil {
-		return
+// claimsWellInside returns false if it is better to wait for another connection.
+func (g *gate) claimsWellInside(ctx context.Context, held *guard) bool {
+	if g.store != postgres {
+		// Only a claim outside a transaction can end the sessions of a frozen holder.
+		return held.isAfterRelease
 	}
-	// PgBouncer accepts a client although it has no free connection to the server.
-	if execAll(ctx, link, "SELECT 1") == nil {
-		select {
-		case offers <- spareLink{link, release}:
-			return
-		case <-ctx.Done():
-		}
-	}
-	release()
+	readOnly, err := g.link.QueryText(ctx, "SHOW transaction_read_only")
+	return err == nil && readOnly == "off" && g.requireFreshReads(ctx) == nil
 }

@@ -7,8 +7,6 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"strings"
-
-	"palisade.example/palisade/internal/bridge"
 )
 
 type fencedConn struct {
@@ -23,7 +21,7 @@ type fencedConn struct {
 }
 
 // newConn merges two wrappers of one connection. Otherwise the inner one would take the SQL of the outer one for work.
-func newConn(base driver.Conn, b *binding, spare bridge.Spare, release func() error) *fencedConn {
+func newConn(base driver.Conn, b *binding, others *spares, release func() error) *fencedConn {
 	c := &fencedConn{base: &driverLink{Conn: base}, release: release}
 	bindings := []*binding{b}
 	if inner, isWrapped := base.(*fencedConn); isWrapped {
@@ -31,7 +29,8 @@ func newConn(base driver.Conn, b *binding, spare bridge.Spare, release func() er
 		c.isBorrowed = inner.isBorrowed
 		bindings = append(bindings, inner.gate.bindings...)
 	}
-	c.gate = gate{wrapping: wrapping{b.fence.store, bindings, spare}, link: c.base}
+	c.gate = gate{wrapping: wrapping{store: b.fence.store, bindings: bindings, spares: others}, link: c.base}
+	listenInTests(b.fence.store, c.base)
 	return c
 }
 

@@ -43,12 +43,15 @@ func (s namedSource) Driver() driver.Driver { return s.driver }
 
 // Wrap is like [Fence.Open], for [sql.OpenDB]. Another fence can wrap the result again.
 func (f *Fence) Wrap(base driver.Connector) driver.Connector {
-	return &connector{base, &binding{fence: f}}
+	c := &connector{Connector: base, binding: &binding{fence: f}}
+	c.spares.lender = lenderOf(c, func() bool { return false })
+	return c
 }
 
 type connector struct {
 	driver.Connector
 	binding *binding
+	spares  spares
 }
 
 func (c *connector) Connect(ctx context.Context) (driver.Conn, error) {
@@ -56,7 +59,7 @@ func (c *connector) Connect(ctx context.Context) (driver.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return newConn(base, c.binding, spareOf(c), base.Close), nil
+	return newConn(base, c.binding, &c.spares, base.Close), nil
 }
 
 func (c *connector) Close() error {
@@ -66,14 +69,15 @@ func (c *connector) Close() error {
 	return nil
 }
 
-func spareOf(source driver.Connector) bridge.Spare {
-	return func(ctx context.Context) (bridge.Link, func(), error) {
+func lenderOf(source driver.Connector, isFull func() bool) bridge.Lender {
+	lend := func(ctx context.Context) (bridge.Link, func(), error) {
 		conn, err := source.Connect(ctx)
 		if err != nil {
 			return nil, nil, err
 		}
 		return conn.(*fencedConn).base, func() { _ = conn.Close() }, nil
 	}
+	return bridge.Lender{Lend: lend, IsFull: isFull}
 }
 
 // Connector wraps a pool for one hold, whatever context a statement has. Use it for code that passes no contexts:
@@ -83,12 +87,18 @@ func spareOf(source driver.Connector) bridge.Spare {
 // db checks like the pool of [Fence.Open]. It borrows a connection only while it uses it, so many holds can share one pool.
 // Closing db leaves the pool open.
 func (f *Fence) Connector(pool *sql.DB, hold Hold) driver.Connector {
-	return &borrower{pool: pool, binding: bindConstant(*f, hold)}
+	b := &borrower{pool: pool, binding: bindConstant(*f, hold)}
+	b.spares.lender = lenderOf(b, func() bool {
+		stats := pool.Stats()
+		return stats.MaxOpenConnections > 0 && stats.InUse >= stats.MaxOpenConnections
+	})
+	return b
 }
 
 type borrower struct {
 	pool    *sql.DB
 	binding *binding
+	spares  spares
 	// suspects is the number of connections to test after a dead one. database/sql tries only three, and the pool may have more.
 	suspects atomic.Int64
 }
@@ -119,7 +129,7 @@ func (b *borrower) borrow(pooled *sql.Conn) (conn *fencedConn) {
 		<-returned
 		return nil
 	})
-	conn = newConn((<-lent).(driver.Conn), b.binding, spareOf(b), func() error {
+	conn = newConn((<-lent).(driver.Conn), b.binding, &b.spares, func() error {
 		close(returned)
 		if !conn.base.isBroken {
 			return pooled.Close()

@@ -149,7 +149,9 @@ func (f *Fence) newGuard(ctx context.Context, hold Hold) (*guard, error) {
 		detail := fmt.Sprintf("the lock was granted by the cluster %s, but this database belongs to %s", own, f.Cluster)
 		return nil, &Error{Name: "WRONG_CLUSTER", Detail: detail, Advice: "Check to which cluster the holder connects."}
 	}
-	g.arguments = fmt.Sprintf("%s, %s, %d, %d", f.store.literal(own), f.store.literal(g.Lock), g.Slot, g.Token)
+	g.mark = fmt.Sprintf("%s, %s, %d", f.store.literal(own), f.store.literal(g.Lock), g.Slot)
+	g.arguments = fmt.Sprintf("%s, %d", g.mark, g.Token)
+	g.isPrivate = strings.HasPrefix(own, privateCluster)
 	return g, nil
 }
 

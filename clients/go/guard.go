@@ -6,6 +6,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
 	"log"
 	"regexp"
 	"strconv"
@@ -28,9 +29,10 @@ type guard struct {
 	holdFacts
 	fence Fence
 	hold  Hold
-	// arguments are the cluster, lock, slot and token as SQL. With parameters, some drivers would prepare a named statement, which
-	// PgBouncer can lose.
-	arguments string
+	// mark has the cluster, lock and slot as SQL, and arguments also has the token. With parameters, some drivers would prepare a named
+	// statement, which PgBouncer can lose.
+	mark, arguments string
+	isPrivate       bool
 	// prefix is the value of schemaPrefix, or nil if it is unknown.
 	prefix *string
 }
@@ -53,15 +55,29 @@ func (g *guard) requireWriter() error {
 
 // call runs claim, share or admit. The condition can be empty. Otherwise it needs PostgreSQL and findSchema.
 func (g *guard) call(ctx context.Context, db Execer, function, condition string) (sql.Result, error) {
-	result, err := db.ExecContext(ctx, g.fence.store.call(g.prefix, function, g.arguments)+condition)
+	result, err := db.ExecContext(ctx, g.callText(function)+condition)
 	if err != nil {
 		return nil, g.translate(ctx, db, err)
 	}
 	return result, nil
 }
 
+// callText gives the transactions of earlier holders more time for their commit after a release.
+func (g *guard) callText(function string) string {
+	arguments := g.arguments
+	if g.isAfterRelease && g.fence.store == postgres && function != "share" {
+		arguments = fmt.Sprintf("%s, set_config('palisade.after_release', '%d', true)::bigint", g.mark, g.Token)
+	}
+	return g.fence.store.call(g.prefix, function, arguments)
+}
+
 // callDurably is like call, but also checks the settings of SQLite. The other stores check theirs in SQL.
 func (g *guard) callDurably(ctx context.Context, db Execer, function string) error {
+	if g.isAfterRelease && g.fence.store == mysql && function == "claim" {
+		if err := execAll(ctx, db, fmt.Sprint("SET @palisade_after_release = ", g.Token)); err != nil {
+			return err
+		}
+	}
 	if _, err := g.call(ctx, db, function, ""); err != nil || g.fence.store != sqlite {
 		return err
 	}
@@ -92,7 +108,7 @@ func (g *guard) checkLateWrite(ctx context.Context, tx Execer) error {
 }
 
 // claimAndCommit claims on a connection that has no open transaction.
-func (g *guard) claimAndCommit(ctx context.Context, conn bridge.Link) (err error) {
+func (g *guard) claimAndCommit(ctx context.Context, conn bridge.Link) error {
 	s := g.fence.store
 	if s == sqlite {
 		restore, err := strengthenSQLite(ctx, conn)
@@ -101,15 +117,16 @@ func (g *guard) claimAndCommit(ctx context.Context, conn bridge.Link) (err error
 		}
 		defer restore()
 	}
-	// MySQL's claim can end the sessions of earlier holders only outside a transaction.
-	if s == postgres {
-		err = execAll(ctx, conn, "BEGIN ISOLATION LEVEL READ COMMITTED, READ WRITE")
-	} else if s == sqlite {
-		err = execAll(ctx, conn, "BEGIN")
+	if err := s.beginClaim(ctx, conn); err != nil {
+		rollBack(conn)
+		return err
 	}
-	if err == nil {
-		err = g.findSchema(ctx, conn)
-	}
+	return g.finishClaim(ctx, conn)
+}
+
+// finishClaim claims and commits after beginClaim.
+func (g *guard) finishClaim(ctx context.Context, conn bridge.Link) error {
+	err := g.findSchema(ctx, conn)
 	if err == nil {
 		err = g.callDurably(ctx, conn, "claim")
 	}

@@ -31,8 +31,10 @@ type holdFacts struct {
 	Slot            int
 	Token           int64
 	isShared        bool
-	client          string
-	nodes           func() (*cluster, error)
+	// isAfterRelease is set if the previous holder has released the lock. A claim then waits longer for its commit.
+	isAfterRelease bool
+	client         string
+	nodes          func() (*cluster, error)
 }
 
 type sequencerClaims struct {
@@ -83,7 +85,7 @@ func (l *Lock) facts() holdFacts {
 	nodes := l.session.cluster
 	return holdFacts{
 		Lock: l.Name(), Sequencer: l.Sequencer(), Slot: l.Slot(), Token: l.Token(), isShared: l.acquisition.isShared,
-		client: l.session.client, nodes: func() (*cluster, error) { return nodes, nil },
+		isAfterRelease: l.acquisition.grant.AfterRelease, client: l.session.client, nodes: func() (*cluster, error) { return nodes, nil },
 	}
 }
 
@@ -136,6 +138,7 @@ func FromEnvironment(name ...string) (*InheritedLock, error) {
 		}
 	}
 	held.isShared = claimsOf(held.Sequencer).Mode == "s"
+	held.isAfterRelease = contains([]string{"released", "closed", "cancelled"}, os.Getenv("PALISADE_PREVIOUS_ENDED"))
 	client, err := Connect(Config{})
 	// Only reports and a cluster without a key need the nodes, so a missing context isn't an error yet.
 	held.nodes = func() (*cluster, error) {

@@ -81,8 +81,12 @@ func (c *Client) Once(ctx context.Context, name, key string, job func(context.Co
 	if stop := interruption(ctx, lock); stop != nil {
 		return false, stop
 	}
-	if err != nil || contains(keys, key) {
+	if err != nil {
 		return false, err
+	}
+	if contains(keys, key) {
+		tellSkip(name, key)
+		return false, nil
 	}
 	run := &Run{c, lock, key}
 	if err := job(held, run); err != nil {

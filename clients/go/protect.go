@@ -7,8 +7,29 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"fmt"
+	"log"
 	"strings"
 )
+
+const fencesDDL = `SELECT 1 FROM pg_catalog.pg_event_trigger JOIN pg_catalog.pg_proc AS f ON f.oid = evtfoid
+	WHERE proname = 'palisade_check_ddl' AND evtenabled IN ('A', 'O')`
+
+// Report is the step before [Fence.Protect], for PostgreSQL: the tables reject stale tokens, but only count the writes without one.
+// `palisade fence status` shows the counts. A table that enforces its rule stays so, until you call [Fence.Unprotect].
+func (f *Fence) Report(ctx context.Context, db Execer, tables []string, roles ...string) error {
+	if f.store != postgres {
+		return badArgument("only PostgreSQL has the step that reports; call Protect")
+	}
+	return f.setRule(ctx, db, "report_tables", tables, roles)
+}
+
+// Unprotect undoes [Fence.Report] and [Fence.Protect] in PostgreSQL, for example to reverse a migration. The high-water marks stay.
+func (f *Fence) Unprotect(ctx context.Context, db Execer, tables []string) error {
+	if f.store != postgres {
+		return badArgument("Unprotect needs PostgreSQL; in MySQL, drop the triggers whose names start with palisade_")
+	}
+	return execAll(outsideBlocks(ctx), db, callInAnySchema("unprotect_tables", textArray(tables)))
+}
 
 // Protect installs the fence's SQL, and makes the tables refuse each write without a current token of this fence's locks. Call it in
 // a migration. Repeating it is harmless. Without [Fence.Cluster], it asks the cluster of the default [Config] for its ID.
@@ -22,6 +43,10 @@ func (f *Fence) Protect(ctx context.Context, db Execer, tables []string, roles .
 	case f.store == mysql && (len(roles) > 0 || len(f.patterns) > 1 || isPrefixPattern(f.patterns[0])):
 		return badArgument("the triggers of MySQL take one whole lock name and no roles, but got %q and %q", f.patterns, roles)
 	}
+	return f.setRule(ctx, db, "fence_tables", tables, roles)
+}
+
+func (f *Fence) setRule(ctx context.Context, db Execer, function string, tables, roles []string) error {
 	ctx = outsideBlocks(ctx)
 	cluster, err := f.protectingCluster(ctx)
 	if err != nil {
@@ -34,7 +59,22 @@ func (f *Fence) Protect(ctx context.Context, db Execer, tables []string, roles .
 		return protectInMySQL(ctx, db, tables, cluster, f.patterns[0])
 	}
 	arguments := []string{textArray(tables), postgres.literal(cluster), textArray(f.protectingLocks()), textArray(roles)}
-	return execAll(ctx, db, callInAnySchema("fence_tables", strings.Join(arguments, ", ")))
+	if err := execAll(ctx, db, callInAnySchema(function, strings.Join(arguments, ", "))); err != nil {
+		return err
+	}
+	return warnOfUnfencedDDL(ctx, db)
+}
+
+func warnOfUnfencedDDL(ctx context.Context, db Execer) error {
+	result, err := db.ExecContext(ctx, fencesDDL)
+	if err != nil || result == nil {
+		return err
+	}
+	if triggers, err := result.RowsAffected(); err == nil && triggers == 0 {
+		log.Print("palisade: DDL is not fenced, so a stale job could still drop or alter these tables; " +
+			"`palisade fence status` says how a superuser can change that")
+	}
+	return nil
 }
 
 func (f *Fence) protectingCluster(ctx context.Context) (string, error) {
@@ -46,7 +86,13 @@ func (f *Fence) protectingCluster(ctx context.Context) (string, error) {
 		return "", err
 	}
 	defer client.CloseIdleConnections()
-	return client.ClusterID(ctx)
+	id, err := client.ClusterID(ctx)
+	if failure, isOwn := err.(*Error); isOwn {
+		const advice = "Run tests with `palisade dev -- COMMAND`. Otherwise choose a context, or set the Cluster of the fence."
+		failure.Detail = "protecting a table needs the cluster's ID, but " + failure.Detail
+		failure.Advice = advice
+	}
+	return id, err
 }
 
 func (f *Fence) protectingLocks() []string {

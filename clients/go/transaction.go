@@ -22,6 +22,8 @@ type transactionState struct {
 	// uses has at most one hold for each fence. replaced has the released holds from which these have taken over.
 	uses, replaced []*use
 	writes         []*openWrite
+	// enclosed has the claims that this transaction has started.
+	enclosed []*poolClaim
 }
 
 // A use is the part of one hold in one transaction.
@@ -122,7 +124,20 @@ func (g *gate) admit(ctx context.Context) error {
 			return err
 		}
 	}
-	return g.checkAll(ctx)
+	if err := g.checkAll(ctx); err != nil {
+		return err
+	}
+	return g.noteReleaseInTests(ctx)
+}
+
+// noteReleaseInTests lets a test run name later writes. A test often runs in one transaction, which keeps the token of a job.
+func (g *gate) noteReleaseInTests(ctx context.Context) error {
+	for _, u := range g.tx.uses {
+		if g.store != postgres || g.tx.hasFailed || !u.guard.isPrivate || !isReleased(u.hold) {
+			return nil
+		}
+	}
+	return execAll(ctx, g.link, "SELECT set_config('palisade.released', current_setting('palisade.shared', true), true)")
 }
 
 func (g *gate) checkAll(ctx context.Context) error {
@@ -226,6 +241,9 @@ func (g *gate) abort() {
 }
 
 func (g *gate) end(hasCommitted bool) {
+	for _, claim := range g.tx.enclosed {
+		claim.isEnclosed.Store(false)
+	}
 	writes := g.tx.writes
 	g.tx = transactionState{}
 	for _, write := range writes {

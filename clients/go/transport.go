@@ -71,6 +71,7 @@ type grant struct {
 	Number, Index, Token int64
 	Slot                 int
 	Sequencer            string
+	AfterRelease         bool `json:"after_release"`
 }
 
 func (r *response) isFromNode() bool {

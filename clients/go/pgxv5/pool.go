@@ -27,11 +27,16 @@ type Pool struct {
 func Wrap(pool *pgxpool.Pool, fence *palisade.Fence, more ...*palisade.Fence) *Pool {
 	p := &Pool{base: pool}
 	p.querier = querier{p.enter}
-	p.fences = bridge.NewPool(append([]*palisade.Fence{fence}, more...), p.spare)
+	p.fences = bridge.NewPool(append([]*palisade.Fence{fence}, more...), bridge.Lender{Lend: p.lend, IsFull: p.isFull})
 	return p
 }
 
-func (p *Pool) spare(ctx context.Context) (bridge.Link, func(), error) {
+func (p *Pool) isFull() bool {
+	stat := p.base.Stat()
+	return stat.AcquiredConns() >= stat.MaxConns()
+}
+
+func (p *Pool) lend(ctx context.Context) (bridge.Link, func(), error) {
 	conn, err := p.base.Acquire(ctx)
 	if err != nil {
 		return nil, nil, err
@@ -40,7 +45,7 @@ func (p *Pool) spare(ctx context.Context) (bridge.Link, func(), error) {
 }
 
 func (p *Pool) enter(ctx context.Context, r request) (target, bridge.Leave, error) {
-	if !p.fences.IsInBlock(ctx) {
+	if !p.fences.NeedsGate(ctx) {
 		return p.base, unchanged, nil
 	}
 	conn, err := p.Acquire(ctx)

@@ -15,8 +15,12 @@ type Link interface {
 	Discard()
 }
 
-// A Spare gets another connection to the same database.
-type Spare func(context.Context) (_ Link, release func(), _ error)
+// A Lender gets other connections to the same database.
+type Lender struct {
+	Lend func(context.Context) (_ Link, release func(), _ error)
+	// IsFull reports whether Lend would have to wait.
+	IsFull func() bool
+}
 
 // A Leave takes the outcome of a statement, and returns the error for its caller. Call it exactly once.
 type Leave func(error) error
@@ -32,9 +36,10 @@ type Gate interface {
 
 // A Pool has the fences of one wrapped pool.
 type Pool interface {
-	IsInBlock(context.Context) bool
+	// NeedsGate returns false if a statement can go straight to the base pool.
+	NeedsGate(context.Context) bool
 	NewGate(Link) Gate
 }
 
 // NewPool is set by package palisade. The fences are a []*palisade.Fence.
-var NewPool func(fences any, spare Spare) Pool
+var NewPool func(fences any, lender Lender) Pool

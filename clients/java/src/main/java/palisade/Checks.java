@@ -65,6 +65,9 @@ final class Checks {
                 throw FenceException.refused("a statement of " + guard.held + " in a transaction of " + earlier.guard.held
                         + "; end that transaction first");
             }
+            if (guard.enclosing.get() != null && guard.enclosing.get() != db) {
+                SpareConnection.noteNeed(pool);
+            }
             var entry = new Entry(guard, isUsed);
             current.put(hold.getKey(), entry);
             all.add(entry);
@@ -76,6 +79,7 @@ final class Checks {
     void clear() {
         for (Entry entry : all) {
             entry.guard.held.commits.remove(commit);
+            entry.guard.enclosing.compareAndSet(db, null);
             if (entry.claimsInside) {
                 entry.guard.endClaimInside(db);
             }
@@ -115,6 +119,22 @@ final class Checks {
                 lockedMarks.add(entry.guard.markName);
             }
         }
+        noteReleaseInTests();
+    }
+
+    /** A test often runs in one transaction. That keeps the token of a job, and so would hide later writes without one. */
+    private void noteReleaseInTests() throws SQLException {
+        Store store = null;
+        for (Entry entry : current.values()) {
+            Guard guard = entry.guard;
+            if (!guard.isPrivate() || !guard.held.isReleased() && !commit.isAwaitedBy(guard.held)) {
+                return;
+            }
+            store = guard.store;
+        }
+        if (store != null) {
+            store.noteRelease(db);
+        }
     }
 
     void requireCommittable() throws SQLException {
@@ -150,6 +170,7 @@ final class Checks {
         Guard guard = entry.guard;
         if (!entry.claimsInside && !guard.hasClaimed(db)) {
             entry.mayHaveOlderSnapshot = true;
+            guard.enclosing.set(db);
             // A claim on another connection would wait for this transaction, or end its session.
             boolean blocksOthers = guard.store.dialect == Dialect.SQLITE || lockedMarks.contains(guard.markName);
             entry.claimsInside = blocksOthers || !guard.claimBeside(db, pool);

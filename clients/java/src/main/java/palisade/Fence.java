@@ -94,6 +94,19 @@ public final class Fence {
         store.install(db, schema());
     }
 
+    /**
+     * The step before {@link #protect(Connection, List, List)}, for PostgreSQL: the tables reject stale tokens, but only count the writes
+     * without one. {@code palisade fence status} shows the counts. A table that enforces its rule stays so, until {@link #unprotect}.
+     */
+    public void report(Connection db, List<String> tables, List<String> roles) throws SQLException {
+        store.report(db, tables, ruleFor(roles));
+    }
+
+    /** Undoes {@link #report} and {@code protect} in PostgreSQL, for example to reverse a migration. The high-water marks stay. */
+    public void unprotect(Connection db, List<String> tables) throws SQLException {
+        store.unprotect(db, tables);
+    }
+
     /** Protects tables against all roles, as {@link #protect(Connection, List, List)} does. */
     public void protect(Connection db, String... tables) throws SQLException {
         protect(db, List.of(tables), List.of());
@@ -108,8 +121,7 @@ public final class Fence {
      * @param roles the roles that need a token; if there are none, all do
      */
     public void protect(Connection db, List<String> tables, List<String> roles) throws SQLException {
-        var rule = new Store.Rule(cluster.isEmpty() ? askForCluster() : cluster, key.stream().sorted().toList(), roles);
-        store.protect(db, tables, rule);
+        store.protect(db, tables, ruleFor(roles));
     }
 
     /**
@@ -177,6 +189,10 @@ public final class Fence {
         return lock.equals("*") || lock.endsWith("/*");
     }
 
+    private Store.Rule ruleFor(List<String> roles) throws SQLException {
+        return new Store.Rule(cluster.isEmpty() ? askForCluster() : cluster, key.stream().sorted().toList(), roles);
+    }
+
     private boolean accepts(Held held) {
         return patterns.stream().anyMatch(pattern -> matches(pattern, held));
     }
@@ -235,6 +251,9 @@ public final class Fence {
                 throw FenceException.undecided("the cluster has sent the invalid ID " + id, null);
             }
             return id;
+        } catch (PalisadeException error) {
+            throw new PalisadeException(error.name(), "protecting a table needs the cluster's ID, but " + error.detail(),
+                    "Run tests with `palisade dev -- COMMAND`. Otherwise choose a context, or give the fence a cluster.");
         } catch (InterruptedException interrupted) {
             throw keepInterrupt(interrupted);
         }

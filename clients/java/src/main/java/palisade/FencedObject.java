@@ -328,6 +328,10 @@ final class FencedObject implements InvocationHandler {
                 arguments[index] = fenced.target;
             }
         }
-        return Proxies.invoke(target, method, arguments);
+        Object result = Proxies.invoke(target, method, arguments);
+        if (TestRun.IS_RUNNING && target instanceof Statement statement && method.getName().startsWith("execute")) {
+            TestRun.passOnNotes(statement);
+        }
+        return result;
     }
 }

@@ -14,6 +14,10 @@ import javax.sql.DataSource;
 
 /** Checks the token of one hold in the databases of one pool, and handles its rejection. Threads can share it. */
 final class Guard {
+    private interface Claim {
+        void run() throws SQLException;
+    }
+
     /** A drill tests the store, so the late write must reach it. */
     private static final boolean IS_DRILL = "first".equals(System.getenv("PALISADE_DRILL"));
     /** If the database is down, a pool would make the caller wait much longer for the error. */
@@ -23,6 +27,8 @@ final class Guard {
     final Held held;
     /** Names the high-water mark, which all holds of a lock and slot share. */
     final String markName;
+    /** The connection whose transaction was open before the claim, until that ends. */
+    final AtomicReference<Connection> enclosing = new AtomicReference<>();
     private final Store.Grant grant;
     private final String resource;
     private final ReentrantLock claiming = new ReentrantLock();
@@ -38,13 +44,17 @@ final class Guard {
         this.store = store;
         this.resource = resource;
         this.held = held;
-        grant = new Store.Grant(cluster, held.name(), held.slot(), held.token());
+        grant = new Store.Grant(cluster, held.name(), held.slot(), held.token(), held.isAfterRelease());
         markName = cluster + "/" + held.slot() + "/" + held.name();
     }
 
     /** A hold from the environment can have several objects. */
     boolean isSameHold(Guard other) {
         return grant.token() == other.grant.token() && markName.equals(other.markName);
+    }
+
+    boolean isPrivate() {
+        return grant.cluster().startsWith(TestRun.PRIVATE_CLUSTER);
     }
 
     void requireHeld() {
@@ -143,6 +153,10 @@ final class Guard {
 
     /** Claims unless that has succeeded before. The transaction of this connection must not have had a statement. */
     void claimOnce(Connection db) throws SQLException {
+        claimOnce(db, () -> claimAlone(db));
+    }
+
+    private void claimOnce(Connection db, Claim claim) throws SQLException {
         if (hasClaimed(db)) {
             return;
         }
@@ -150,7 +164,7 @@ final class Guard {
         claiming.lock();
         try {
             if (!hasClaimed(db)) {
-                claimAlone(db);
+                claim.run();
                 claimed.add(store.addressOf(db));
             }
         } finally {
@@ -173,9 +187,9 @@ final class Guard {
     /** Claims on another connection to the same database, and returns false if there is none. */
     boolean claimBeside(Connection db, DataSource pool) throws SQLException {
         refuseDeadlock();
-        try (Connection spare = SpareConnection.borrow(pool, db)) {
-            if (spare != null && store.addressOf(spare).equals(store.addressOf(db))) {
-                claimOnce(spare);
+        try (SpareConnection spare = SpareConnection.borrow(pool, db, store, () -> store.claimsWellInside(db, grant))) {
+            if (spare != null) {
+                claimOnce(spare.db, () -> finishClaim(spare.db));
             }
         }
         return hasClaimed(db);
@@ -195,6 +209,16 @@ final class Guard {
         if (claimsInside.containsValue(Thread.currentThread())) {
             throw FenceException.refused("a second connection while this thread has claimed " + held.name()
                     + " in an open transaction; end that transaction first, or begin it inside the block");
+        }
+    }
+
+    /** Follows {@link Store#beginClaim}. */
+    private void finishClaim(Connection db) throws SQLException {
+        if (db.getAutoCommit()) {
+            claimAlone(db);
+        } else {
+            call(db, Store.Check.CLAIM);
+            db.commit();
         }
     }
 

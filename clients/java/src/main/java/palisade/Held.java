@@ -69,6 +69,9 @@ public abstract sealed class Held permits Lock, InheritedLock {
         return claims().text("mode").equals("s");
     }
 
+    /** Returns whether the previous holder has released the lock. A claim then waits longer for its commit. */
+    abstract boolean isAfterRelease();
+
     boolean isShard() {
         return false;
     }

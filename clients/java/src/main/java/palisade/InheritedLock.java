@@ -55,6 +55,11 @@ final class InheritedLock extends Held {
         return new InheritedLock(environment, name, entry.number("token"), entry.number("slot"), entry.text("sequencer"));
     }
 
+    @Override
+    boolean isAfterRelease() {
+        return environment.getOrDefault("PALISADE_PREVIOUS_ENDED", "").matches("released|closed|cancelled");
+    }
+
     private static PalisadeException missing(String detail) {
         return new PalisadeException("BAD_ARGUMENT", detail, "Start this program with `palisade lock` or `palisade shards`.");
     }

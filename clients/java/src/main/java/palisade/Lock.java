@@ -57,6 +57,11 @@ public final class Lock extends Held implements AutoCloseable {
         return acquisition.grant.text("sequencer");
     }
 
+    @Override
+    boolean isAfterRelease() {
+        return acquisition.grant.isTrue("after_release");
+    }
+
     /** Returns whether you can still rely on the lock. It only reads the clocks, and is correct right after a pause of the JVM. */
     @Override
     public boolean isHeld() {

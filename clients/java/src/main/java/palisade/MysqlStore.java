@@ -21,6 +21,9 @@ final class MysqlStore extends Store {
     @Override
     boolean check(Connection db, Home home, Check check, Grant grant) throws SQLException {
         try {
+            if (check == Check.CLAIM && grant.isAfterRelease()) {
+                execute(db, "SET @palisade_after_release = " + grant.token());
+            }
             execute(db, "CALL " + check.routine + grant.arguments("CONVERT(x'" + hex(grant.lock()) + "' USING utf8mb4)"));
             return true;
         } catch (SQLException error) {

@@ -38,6 +38,7 @@ final class Once {
     private <E extends Exception> boolean run(Job<E> job) throws E, InterruptedException {
         String checkpoint = read();
         if (shared.isDone(key, checkpoint)) {
+            TestRun.tellSkip(lock.name(), key);
             return false;
         }
         if (checkpoint.isEmpty()) {

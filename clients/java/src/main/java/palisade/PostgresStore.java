@@ -1,5 +1,6 @@
 package palisade;
 
+import java.lang.System.Logger.Level;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.List;
@@ -27,6 +28,13 @@ final class PostgresStore extends Store {
             WHERE current_setting('transaction_isolation') IN ('repeatable read', 'serializable') AND NOT EXISTS (
                 SELECT FROM %spalisade_marks AS m
                 WHERE m.cluster = hold.cluster AND m.lock = hold.lock AND m.slot = hold.slot AND mark >= token)""";
+    private static final String FIND_DDL_CHECK = """
+            SELECT 1 FROM pg_catalog.pg_event_trigger JOIN pg_catalog.pg_proc AS f ON f.oid = evtfoid
+            WHERE proname = 'palisade_check_ddl' AND evtenabled IN ('A', 'O')""";
+    private static final String UNFENCED_DDL = "DDL is not fenced, so a stale job could still drop or alter these tables; "
+            + "`palisade fence status` says how a superuser can change that";
+    /** A migration may exit at once. */
+    private static final long LOG_MILLIS_MAX = 1_000;
 
     PostgresStore() {
         super(Dialect.POSTGRES);
@@ -53,10 +61,14 @@ final class PostgresStore extends Store {
             case SHARE_IF_WRITTEN -> " WHERE pg_current_xact_id_if_assigned() IS NOT NULL";
             case CLAIM, CLAIM_INSIDE, SHARE, ADMIT -> "";
         };
+        // After a release, this setting gives the transactions of earlier holders more time for their commit.
+        boolean isPatient = grant.isAfterRelease() && !check.routine.equals(Check.SHARE.routine);
+        String token = home.canPrepare() ? "?" : String.valueOf(grant.token());
+        String argument = isPatient ? "set_config('palisade.after_release', " + token + "::text, true)::bigint" : token;
         if (!home.canPrepare()) {
-            return queryText(db, call + grant.arguments(text(grant.lock())) + condition) != null;
+            return queryText(db, call + grant.arguments(text(grant.lock()), argument) + condition) != null;
         }
-        try (var statement = db.prepareStatement(call + "(?::text, ?::text, ?, ?)" + condition)) {
+        try (var statement = db.prepareStatement(call + "(?::text, ?::text, ?, " + argument + ")" + condition)) {
             statement.setString(1, grant.cluster());
             statement.setString(2, grant.lock());
             statement.setLong(3, grant.slot());
@@ -103,10 +115,46 @@ final class PostgresStore extends Store {
 
     @Override
     void protect(Connection db, List<String> tables, Rule rule) throws SQLException {
+        setRule(db, "palisade_fence_tables", tables, rule);
+    }
+
+    @Override
+    void report(Connection db, List<String> tables, Rule rule) throws SQLException {
+        setRule(db, "palisade_report_tables", tables, rule);
+    }
+
+    @Override
+    void unprotect(Connection db, List<String> tables) throws SQLException {
+        execute(db, "SELECT " + findHome(db).prefix() + "palisade_unprotect_tables(" + texts(tables) + ")");
+    }
+
+    /** PgBouncer accepts a client although all its connections to the server are taken. Only a transaction gets one. */
+    @Override
+    void beginClaim(Connection db) throws SQLException {
+        db.setAutoCommit(false);
+        db.rollback();
+        execute(db, "SET TRANSACTION ISOLATION LEVEL READ COMMITTED, READ WRITE");
+    }
+
+    @Override
+    boolean claimsWellInside(Connection db, Grant grant) throws SQLException {
+        // Unlike a query, SHOW takes no snapshot.
+        return queryText(db, "SHOW transaction_isolation").startsWith("read ") && queryText(db, "SHOW transaction_read_only").equals("off");
+    }
+
+    @Override
+    void noteRelease(Connection db) throws SQLException {
+        execute(db, "SELECT set_config('palisade.released', current_setting('palisade.shared', true), true)");
+    }
+
+    private void setRule(Connection db, String function, List<String> tables, Rule rule) throws SQLException {
         Stream<String> groups = rule.locks().stream().filter(lock -> !Fence.isPattern(lock)).map(lock -> lock + "/shards");
         List<String> locks = Stream.concat(rule.locks().stream(), groups).toList();
         String arguments = String.join(", ", texts(tables), text(rule.cluster()), texts(locks), texts(rule.roles()));
-        execute(db, "SELECT " + findHome(db).prefix() + "palisade_fence_tables(" + arguments + ")");
+        execute(db, "SELECT " + findHome(db).prefix() + function + "(" + arguments + ")");
+        if (queryText(db, FIND_DDL_CHECK) == null) {
+            Background.await(Background.log(Level.WARNING, UNFENCED_DDL), LOG_MILLIS_MAX);
+        }
     }
 
     /** Calls a getter of pgJDBC's connection, without a round trip. Returns null for other drivers. */

@@ -37,10 +37,14 @@ abstract class Store {
     }
 
     /** Invariant: {@code cluster} has only hex digits. */
-    record Grant(String cluster, String lock, int slot, long token) {
+    record Grant(String cluster, String lock, int slot, long token, boolean isAfterRelease) {
         /** Returns the four arguments of a check. {@code lockLiteral} is the name of the lock in the dialect of the store. */
         String arguments(String lockLiteral) {
-            return "('" + cluster + "', " + lockLiteral + ", " + slot + ", " + token + ")";
+            return arguments(lockLiteral, String.valueOf(token));
+        }
+
+        String arguments(String lockLiteral, String tokenText) {
+            return "('" + cluster + "', " + lockLiteral + ", " + slot + ", " + tokenText + ")";
         }
     }
 
@@ -77,6 +81,27 @@ abstract class Store {
     abstract State stateOf(Connection db) throws SQLException;
 
     abstract void protect(Connection db, List<String> tables, Rule rule) throws SQLException;
+
+    void report(Connection db, List<String> tables, Rule rule) throws SQLException {
+        throw new UnsupportedOperationException("only PostgreSQL has the step that reports; call protect");
+    }
+
+    void unprotect(Connection db, List<String> tables) throws SQLException {
+        throw new UnsupportedOperationException("unprotect needs PostgreSQL; in MySQL, drop the triggers whose names start with palisade_");
+    }
+
+    /** Makes a borrowed connection ready for a claim. Without autocommit afterwards, the transaction of the claim has begun. */
+    void beginClaim(Connection db) throws SQLException {
+        db.setAutoCommit(true);
+    }
+
+    /** Returns false if it is better to wait for another connection. Only a claim outside a transaction ends a frozen holder in MySQL. */
+    boolean claimsWellInside(Connection db, Grant grant) throws SQLException {
+        return grant.isAfterRelease();
+    }
+
+    /** Tells the database that the holds of the open transaction are released, so that a test run can name its later writes. */
+    void noteRelease(Connection db) throws SQLException {}
 
     /** Tells the databases behind a routing data source apart, without a round trip. */
     String addressOf(Connection db) throws SQLException {
@@ -126,6 +151,7 @@ abstract class Store {
     static void execute(Connection db, String sql) throws SQLException {
         try (Statement statement = db.createStatement()) {
             statement.execute(sql);
+            TestRun.passOnNotes(statement);
         }
     }
 

@@ -152,3 +152,13 @@ def once_refuses_bad_keys_and_other_checkpoints(test):
     assert "checkpoint" in actor.once(test.name, "key").fails_with("BAD_ARGUMENT").replace(test.name, "")
     wait_until(lambda: not test.state()["held"], "the lock is released", LONG_TTL / 2)
     assert test.state()["slots"][0]["checkpoint"] == "row 17"
+
+
+@scenario
+def test_run_says_why_a_job_was_skipped(test):
+    notes = test.cluster.data / f"notes-{test.name.replace('/', '-')}"
+    notes.touch()
+    actor = test.actor(wrapper=["env", f"PALISADE_TEST_CLUSTER={test.cluster.context}", f"PALISADE_TEST_NOTES={notes}"])
+    assert run_command(test, "today")
+    assert not actor.once(test.name, "today").result()["ran"]
+    assert f"the job {test.name} was skipped, because it had already succeeded with the key today;" in notes.read_text()

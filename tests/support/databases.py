@@ -66,7 +66,7 @@ def pgbouncer(folder, server_port, setting=""):
     users = Path(folder, "users.txt")
     users.write_text('"postgres" ""\n')
     settings = f"listen_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\nauth_type = trust\nauth_file = {users}"
-    file = Path(folder, "pgbouncer.ini")
+    file = Path(folder, f"pgbouncer-{port}.ini")
     file.write_text(
         f"[databases]\n* = host={folder} port={server_port}\n[pgbouncer]\npool_mode = transaction\n{settings}\n{setting}\n"
     )

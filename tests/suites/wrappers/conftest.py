@@ -12,6 +12,7 @@ from stores import Mysql, Postgres, Sqlite
 STORES = ["postgres", "pgbouncer", "mysql", "sqlite"]
 # Node.js 18 has no driver for SQLite.
 UNSUPPORTED = {("node", "sqlite")}
+IGNORED = "ignore_startup_parameters = extra_float_digits"
 
 
 def pytest_configure(config):
@@ -33,12 +34,25 @@ def cluster():
 
 
 @pytest.fixture(scope="session")
-def postgres():
-    """Yields the ports of PostgreSQL and of PgBouncer."""
+def server():
+    """Yields the folder and the port of PostgreSQL."""
     port = free_port()
-    ignored = "ignore_startup_parameters = extra_float_digits"
-    with databases.postgres_on_port(port) as folder, databases.pgbouncer(folder, port, ignored) as pooled:
-        yield port, pooled
+    with databases.postgres_on_port(port) as folder:
+        yield folder, port
+
+
+@pytest.fixture(scope="session")
+def postgres(server):
+    """Yields the ports of PostgreSQL and of PgBouncer."""
+    with databases.pgbouncer(*server, IGNORED) as pooled:
+        yield server[1], pooled
+
+
+@pytest.fixture(scope="session")
+def small_pooler(server):
+    """Yields the port of a PgBouncer with two connections to each database."""
+    with databases.pgbouncer(*server, f"{IGNORED}\ndefault_pool_size = 2") as pooled:
+        yield pooled
 
 
 @pytest.fixture(scope="session")

@@ -5,14 +5,17 @@ import contextlib
 import os
 import statistics
 import subprocess
+import time
 
 import databases
 from actors import LANGUAGES, Actor
 from cluster import Cluster, free_port
-from program import Program
+from program import Program, new_name
 from stores import Postgres
 
 CONNECTIONS = 4
+REQUESTS = 12
+LARGE_POOL = 20
 TABLES = [f"pgbench_{name}" for name in ("accounts", "tellers", "branches", "history")]
 READ = "SELECT abalance FROM pgbench_accounts WHERE aid = {random}"
 TPC_B = [
@@ -63,6 +66,29 @@ def compare(program, rounds, seconds):
             print(f"  {variant:9} {median:.2f} (quartiles {low:.2f} and {high:.2f})", flush=True)
 
 
+def time_requests(program):
+    began = time.monotonic()
+    program.actor.do("requests", name=new_name(), count=REQUESTS)
+    return time.monotonic() - began
+
+
+def compare_pools(small, large, rounds):
+    """Prints how much longer requests take if the waiters for their lock have all connections."""
+    orders = [[small, large][:: (-1) ** number] for number in range(rounds + 1)]
+    _, *results = [{program: time_requests(program) for program in order} for order in orders]
+    low, median, high = statistics.quantiles(result[small] / result[large] for result in results)
+    milliseconds = statistics.median(result[large] for result in results) * 1000
+    print(f"{small.actor.language}, {REQUESTS} requests on a pool of {LARGE_POOL}: {milliseconds:.0f} ms")
+    print(f"  pool of {CONNECTIONS}: {median:.2f} times as long (quartiles {low:.2f} and {high:.2f})", flush=True)
+
+
+def measure(language, port, environment, arguments):
+    with contextlib.closing(new_store(port)) as store, Actor(language, environment) as actor, Actor(language, environment) as other:
+        program = Program(actor, store, size=CONNECTIONS, scoped=True)
+        compare_pools(program, Program(other, store, size=LARGE_POOL, scoped=True), arguments.rounds)
+        compare(program, arguments.rounds, arguments.seconds)
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=10)
@@ -72,8 +98,7 @@ def main():
     postgres = free_port()
     with Cluster(size=1) as cluster, databases.postgres_on_port(postgres):
         for language in arguments.languages:
-            with contextlib.closing(new_store(postgres)) as store, Actor(language, cluster.environment) as actor:
-                compare(Program(actor, store, size=CONNECTIONS, scoped=True), arguments.rounds, arguments.seconds)
+            measure(language, postgres, cluster.environment, arguments)
 
 
 if __name__ == "__main__":

@@ -44,8 +44,8 @@ class Store:
 class Postgres(Store):
     kind = "postgres"
 
-    def __init__(self, port, actors_port=None):
-        name = f"shop{next(numbers)}"
+    def __init__(self, port, actors_port=None, suffix=""):
+        name = f"shop{next(numbers)}{suffix}"
         server = {"host": "127.0.0.1", "port": port, "user": "postgres"}
         self.variables = new_database(port, name)
         self.db = psycopg.connect(**server, dbname=name, autocommit=True)

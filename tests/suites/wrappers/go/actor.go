@@ -21,11 +21,11 @@ type request struct {
 	SQL                                                          texts
 	Scoped, Plain, Lone                                          bool
 	// Options are appended to the address of a SQLite database.
-	Options                        string
-	Port, Size, ID, Connections    int
-	Seconds                        float64
-	Patterns, Tables, Roles, Holds []string
-	ReadOnly                       bool `json:"read_only"`
+	Options                            string
+	Port, Size, ID, Connections, Count int
+	Seconds                            float64
+	Patterns, Tables, Roles, Holds     []string
+	ReadOnly                           bool `json:"read_only"`
 }
 
 // texts are one text or a list.
@@ -145,6 +145,12 @@ func perform(r request, result answer) {
 		check(newFence([]string{"*"}).Install(ctx, pool))
 	case "protect":
 		check(newFence(r.Patterns).Protect(ctx, poolOf(nil), r.Tables, r.Roles...))
+	case "report":
+		check(newFence(r.Patterns).Report(ctx, poolOf(nil), r.Tables, r.Roles...))
+	case "unprotect":
+		check(newFence(r.Patterns).Unprotect(ctx, poolOf(nil), r.Tables))
+	case "requests":
+		check(requests(r.Name, r.Count))
 	case "lock":
 		keep(r.Hold, must(client.Lock(ctx, r.Name)), result)
 	case "environment":

@@ -70,3 +70,40 @@ func runTexts(block context.Context, db palisade.Execer, all texts, label string
 	}
 	return nil
 }
+
+// requests runs transactions that each take the lock for one write.
+func requests(name string, count int) (first error) {
+	results := make(chan error)
+	for started := 0; started < count; started++ {
+		go func() { results <- runRequest(name) }()
+	}
+	for ended := 0; ended < count; ended++ {
+		if err := <-results; first == nil {
+			first = err
+		}
+	}
+	return first
+}
+
+func runRequest(name string) error {
+	tx, err := scopedPool.BeginTx(ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer tx.Rollback()
+	if _, err := tx.Exec("SELECT 1"); err != nil {
+		return err
+	}
+	lock, err := client.Lock(ctx, name)
+	if err != nil {
+		return err
+	}
+	defer lock.Unlock()
+	if _, err := tx.ExecContext(scopedFence.Attach(ctx, lock), "INSERT INTO orders (id) VALUES (0)"); err != nil {
+		return err
+	}
+	if err := lock.Unlock(); err != nil {
+		return err
+	}
+	return tx.Commit()
+}

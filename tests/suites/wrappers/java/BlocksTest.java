@@ -9,6 +9,7 @@ import java.sql.SQLException;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.TimeUnit;
 import java.util.stream.Stream;
 import javax.sql.DataSource;
 import org.junit.Test;
@@ -29,6 +30,37 @@ public class BlocksTest extends Fixture {
             assertHolds(source, first);
         }
         assertHolds(source);
+    }
+
+    @Test
+    public void fullPoolIsWaitedForOnceABlockHasUsedTwoConnections() throws Exception {
+        pool.setMaximumPoolSize(2);
+        for (int id : List.of(1, 2)) {
+            try (Connection outer = source.getConnection(); Lock lock = lock(name)) {
+                outer.setAutoCommit(false);
+                Store.execute(outer, "SELECT 1");
+                if (id == 2) {
+                    Connection busy = pool.getConnection();
+                    closeSoon(busy);
+                }
+                try (Block block = fence.attach(lock)) {
+                    Store.execute(outer, insert(0));
+                    jdbc.update(insert(id));
+                }
+                outer.rollback();
+            }
+        }
+        assertIds(1, 2);
+    }
+
+    private static void closeSoon(Connection db) {
+        CompletableFuture.delayedExecutor(100, TimeUnit.MILLISECONDS).execute(() -> {
+            try {
+                db.close();
+            } catch (SQLException error) {
+                throw new IllegalStateException(error);
+            }
+        });
     }
 
     @Test

@@ -12,9 +12,12 @@ import java.sql.DriverManager;
 import java.sql.SQLException;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Collections;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.Callable;
+import java.util.concurrent.Executors;
 import javax.sql.DataSource;
 
 /** Lets the scenarios control a HikariCP pool and its fence. ../README.md has the protocol. */
@@ -103,6 +106,10 @@ final class PoolActor {
                 waysOf(call).list(address.text("store")).get(call.text("way")).write((int) call.number("id"));
                 yield DONE;
             }
+            case "requests" -> {
+                requests(call.text("name"), (int) call.number("count"));
+                yield DONE;
+            }
             case "bench" -> new Bench(isSet(call, "plain") ? pool : scoped, call, this::attach).run();
             default -> {
                 control(call, connections.get(call.text("connection")), held);
@@ -120,6 +127,8 @@ final class PoolActor {
             }
             case "commit", "rollback" -> end(db, call.text("do").equals("commit"));
             case "protect" -> protect(call);
+            case "report" -> report(call);
+            case "unprotect" -> unprotect(call);
             case "claim" -> fenceOf(call).claim(db, held);
             case "share" -> fenceOf(call).share(db, held);
             case "admit" -> fenceOf(call).admit(db, held);
@@ -132,6 +141,43 @@ final class PoolActor {
             fenceOf(call).install(db);
             fenceOf(call).protect(db, call.list("tables", String.class), call.list("roles", String.class));
         }
+    }
+
+    private void report(Json call) throws SQLException {
+        try (Connection db = pool.getConnection()) {
+            fenceOf(call).install(db);
+            fenceOf(call).report(db, call.list("tables", String.class), call.list("roles", String.class));
+        }
+    }
+
+    private void unprotect(Json call) throws SQLException {
+        try (Connection db = pool.getConnection()) {
+            fenceOf(call).unprotect(db, call.list("tables", String.class));
+        }
+    }
+
+    private void requests(String name, int count) throws Exception {
+        var threads = Executors.newCachedThreadPool();
+        try {
+            for (var result : threads.invokeAll(Collections.<Callable<Object>>nCopies(count, () -> request(name)))) {
+                result.get();
+            }
+        } finally {
+            threads.shutdown();
+        }
+    }
+
+    @SuppressWarnings("try")
+    private Object request(String name) throws SQLException, InterruptedException {
+        try (Connection db = scoped.getConnection()) {
+            db.setAutoCommit(false);
+            execute(db, "SELECT 1");
+            try (Lock lock = client.lock(name); Block block = scope.attach(lock)) {
+                execute(db, "INSERT INTO orders (id) VALUES (0)");
+            }
+            db.commit();
+        }
+        return null;
     }
 
     static boolean isSet(Json call, String flag) {

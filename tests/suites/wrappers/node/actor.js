@@ -57,6 +57,21 @@ async function repeat(hold, load, counts) {
   }
 }
 
+async function request(name) {
+  const db = await driver.connect(scoped.pool);
+  try {
+    await driver.begin(db);
+    await driver.execute(db, "SELECT 1");
+    await client.withLock(
+      name,
+      (lock) => scoped.fence.attach(lock, () => driver.execute(db, "INSERT INTO orders (id) VALUES (0)")),
+    );
+    await driver.commit(db);
+  } finally {
+    db.release();
+  }
+}
+
 const actions = {
   open(address) {
     store = address.store;
@@ -71,6 +86,13 @@ const actions = {
     await fence.install(base);
     await fence.protect(base, tables, { roles });
   },
+  async report({ patterns, tables, roles }) {
+    const fence = Fence[store](patterns);
+    await fence.install(base);
+    await fence.report(base, tables, { roles });
+  },
+  unprotect: ({ patterns, tables }) => Fence[store](patterns).unprotect(base, tables),
+  requests: async ({ name, count }) => void await Promise.all(Array.from({ length: count }, () => request(name))),
   lock: async ({ hold, name }) => keep(hold, await client.lock(name)),
   environment: ({ hold }) => keep(hold, holdFromEnvironment()),
   release: ({ hold }) => holds.get(hold).unlock(),

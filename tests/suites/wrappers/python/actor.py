@@ -76,6 +76,25 @@ class Actor:
             else:
                 fence.protect_tables(db, *tables, roles=roles)
 
+    def do_report(self, patterns, tables, roles):
+        with self.engine.begin() as db:
+            PostgresFence.install(db)
+            PostgresFence(*patterns).report_tables(db, *tables, roles=roles)
+
+    def do_unprotect(self, patterns, tables):
+        with self.engine.begin() as db:
+            PostgresFence(*patterns).unprotect_tables(db, *tables)
+
+    def do_requests(self, name, count):
+        def request(_):
+            with self.engine.begin() as db:
+                db.exec_driver_sql("SELECT 1")
+                with self.client.lock(name) as held, self.fence.attach(self.engine, held):
+                    db.exec_driver_sql("INSERT INTO orders (id) VALUES (0)")
+
+        with ThreadPoolExecutor(count) as threads:
+            list(threads.map(request, range(count)))
+
     def do_connect(self, connection, hold):
         with self.attached(hold):
             self.connections[connection] = (self.engine.connect().execution_options(isolation_level="AUTOCOMMIT"), hold)

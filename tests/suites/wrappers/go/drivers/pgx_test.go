@@ -3,7 +3,10 @@ package drivers
 import (
 	"context"
 	"fmt"
+	"os"
+	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgconn"
 	"github.com/jackc/pgx/v4"
@@ -137,4 +140,53 @@ func TestWrapPgxHasRowsAfterALoss(t *testing.T) {
 		expectError(t, results.Close(), palisade.ErrLost)
 		check(tx.Rollback(ctx))
 	}
+}
+
+func TestPgxDoesNotWaitForAFullPool(t *testing.T) {
+	db := openPgx(t, 1)
+	tx := must(db.Begin(ctx))
+	defer tx.Rollback(ctx)
+	must(tx.Exec(ctx, "SELECT 1"))
+	block, _ := newBlock(t)
+	must(tx.Exec(block, insert))
+	check(tx.Commit(ctx))
+	expect(t, db.Stat().CanceledAcquireCount(), 0)
+	expect(t, takeOrders(), 1)
+}
+
+func TestPgxWaitsForAFullPoolOnceABlockHasUsedTwoConnections(t *testing.T) {
+	db := openPgx(t, 2)
+	for round := 0; round < 2; round++ {
+		tx := must(db.Begin(ctx))
+		must(tx.Exec(ctx, "SELECT 1"))
+		if round == 1 {
+			time.AfterFunc(100*time.Millisecond, must(db.Acquire(ctx)).Release)
+		}
+		block, _ := newBlock(t)
+		limited, cancel := context.WithTimeout(block, 30*time.Second)
+		defer cancel()
+		must(tx.Exec(limited, insert))
+		must(db.Exec(limited, insert))
+		check(tx.Rollback(ctx))
+	}
+	expect(t, takeOrders(), 2)
+}
+
+func TestNoticesOfPgxReachTheTestRunAndTheProgram(t *testing.T) {
+	notes := filepath.Join(t.TempDir(), "notes")
+	check(os.WriteFile(notes, nil, 0o600))
+	t.Setenv("PALISADE_TEST_CLUSTER", "unused")
+	t.Setenv("PALISADE_TEST_NOTES", notes)
+	notices := 0
+	config := must(pgxpool.ParseConfig(address))
+	config.ConnConfig.OnNotice = func(*pgconn.PgConn, *pgconn.Notice) { notices++ }
+	pool := must(pgxpool.ConnectConfig(ctx, config))
+	defer pool.Close()
+	const send = "DO $$ BEGIN RAISE INFO 'palisade: in this test run, %s'; END $$"
+	db := pgxv4.Wrap(pool, fence)
+	must(db.Exec(ctx, fmt.Sprintf(send, "native")))
+	must(db.Exec(ctx, fmt.Sprintf(send, "native")))
+	must(open(t, "pgx").Exec(fmt.Sprintf(send, "stdlib")))
+	expect(t, string(must(os.ReadFile(notes))), "palisade: in this test run, native\npalisade: in this test run, stdlib\n")
+	expect(t, notices, 2)
 }

@@ -73,7 +73,9 @@ def test_first_code_of_both_pages_is_fenced(cluster, postgres, database_url, mon
     run(SERVICES / "migrate.py")
     subprocess.run([PROGRAM, "lock", "orders", "--", sys.executable, "-c", job], check=True, timeout=HANG_SECONDS)
     call = "import sqlalchemy; engine = sqlalchemy.create_engine('postgresql+psycopg://')\n"
-    call += "with engine.begin() as db: migrate(db)\nclose_orders(engine)"
+    call += "with engine.begin() as db: db.exec_driver_sql('CREATE ROLE closer')\n"
+    call += "for step in (report, enforce, undo_enforce, undo_report, report, enforce):\n"
+    call += "    with engine.begin() as db: step(db)\nclose_orders(engine)"
     run("-c", code_blocks("README.md", "python")[0] + call)
     with psycopg.connect(database_url) as db:
         assert db.execute("SELECT line, lock FROM orders, palisade_marks").fetchall() == [("closed", "orders")]

@@ -12,7 +12,7 @@ def empty_database(store, name):
     return store.address | {"database": name}
 
 
-@pytest.mark.parametrize("topic", ["drivers", "blocks"])
+@pytest.mark.parametrize("topic", ["drivers", "blocks", "modules"])
 @pytest.mark.parametrize("kind", ["postgres", "mysql"])
 def test_drivers_of_node(new_store, cluster, kind, topic):
     address = empty_database(new_store(), f"node_{topic}")
@@ -27,5 +27,9 @@ def test_packed_example_of_node_counts(new_store, cluster):
     page = (built("node") / "node_modules/palisade-locks/README.md").read_text()
     example = built("node") / "example.js"
     example.write_text(page.split("```")[1].removeprefix("js"))
-    outputs = [subprocess.check_output(["node", example], env=environment, text=True, timeout=120) for _ in range(2)]
-    assert outputs == ["wrote invoice 1\n", "wrote invoice 2\n"]
+    store.sql("CREATE ROLE biller")
+    subprocess.run(["psql", "-Xc", "CREATE TABLE invoices (number int)"], env=environment, check=True)
+    steps = "report.up, bill, enforce.up, bill, enforce.down, report.down, bill"
+    script = f"import {{ bill, enforce, report }} from '{example}'; for (const step of [{steps}]) await step();"
+    output = subprocess.check_output(["node", "--input-type=module", "--eval", script], env=environment, text=True, timeout=120)
+    assert output == "wrote invoice 1\nwrote invoice 2\nwrote invoice 3\n"

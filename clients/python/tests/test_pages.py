@@ -12,6 +12,8 @@ import pytest
 from cluster import PROGRAM, free_port, wait_until
 from support import HANG_SECONDS, ROOT, python, run
 
+from palisade_locks.fence import PostgresFence
+
 EXAMPLES = {
     "1_lock.py": "writing the report",
     "2_timeout.py": "cleaning up",
@@ -79,6 +81,48 @@ def test_first_code_of_both_pages_is_fenced(cluster, postgres, database_url, mon
     run("-c", code_blocks("README.md", "python")[0] + call)
     with psycopg.connect(database_url) as db:
         assert db.execute("SELECT line, lock FROM orders, palisade_marks").fetchall() == [("closed", "orders")]
+
+
+CALL_THE_ROUTE = """import asyncio, routes
+scope = {"type": "http", "method": "POST", "path": "/close", "headers": [], "query_string": b""}
+asyncio.run(routes.app(scope, asyncio.Event().wait, lambda _: asyncio.sleep(0)))
+"""
+RUN_THE_DJANGO_JOB = """import os, django, django.conf
+database = {"ENGINE": "django.db.backends.postgresql", "NAME": os.environ["PGDATABASE"]}
+django.conf.settings.configure(INSTALLED_APPS=["shop"], DATABASES={"default": database})
+django.setup()
+import django_job
+"""
+MODELS = """from django.db import models
+class Order(models.Model):
+    line = models.TextField()
+    class Meta: db_table = "orders"
+"""
+
+
+@pytest.mark.parametrize(
+    ("file", "arguments", "lines"),
+    [
+        ("workers.py", ["workers.py"], ["first", "open", "second"]),
+        ("routes.py", ["-c", CALL_THE_ROUTE], ["closed"]),
+        ("django_job.py", ["-c", RUN_THE_DJANGO_JOB], ["closed"]),
+    ],
+    ids=["workers", "routes", "django_job"],
+)
+def test_block_of_the_page_writes_to_a_protected_table(
+    file, arguments, lines, cluster, postgres, database_url, monkeypatch, tmp_path
+):
+    (tmp_path / "shop").mkdir()
+    (tmp_path / "shop/models.py").write_text(MODELS)
+    (tmp_path / file).write_text(next(block for block in code_blocks("FENCING.md", "python") if block.startswith(f"# {file}")))
+    with psycopg.connect(database_url, autocommit=True) as db:
+        for variable, value in {"PGHOST": postgres, "PGUSER": "postgres", "PGDATABASE": db.info.dbname}.items():
+            monkeypatch.setenv(variable, value)
+        db.execute("CREATE TABLE orders AS SELECT 'open' AS line")
+        PostgresFence.install(db)
+        PostgresFence("orders").protect_tables(db, "orders")
+        run(*arguments, cwd=tmp_path)
+        assert [line for (line,) in db.execute("SELECT line FROM orders ORDER BY line")] == lines
 
 
 def test_functions_of_the_page_are_those_of_the_services():

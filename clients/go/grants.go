@@ -49,28 +49,16 @@ func (r *grantReader) grant() (read grant) {
 	read.Token = r.number(`,"token":`)
 	read.Slot = int(r.number(`,"slot":`))
 	read.Sequencer = r.plainText(`,"sequencer":"`)
-	r.expect(`"`)
-	// Earlier nodes don't send this field.
-	if read.AfterRelease = r.skip(`,"after_release":true`); !read.AfterRelease {
-		r.skip(`,"after_release":false`)
-	}
-	r.expect("}")
+	r.expect(`"}`)
 	return read
 }
 
 func (r *grantReader) expect(text string) {
-	if !r.skip(text) {
-		r.hasFailed = true
-	}
-}
-
-// skip reports whether the rest has started with the text.
-func (r *grantReader) skip(text string) bool {
 	if len(r.rest) < len(text) || string(r.rest[:len(text)]) != text {
-		return false
+		r.hasFailed = true
+		return
 	}
 	r.rest = r.rest[len(text):]
-	return true
 }
 
 func (r *grantReader) number(prefix string) (number int64) {

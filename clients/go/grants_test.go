@@ -8,7 +8,7 @@ import (
 )
 
 const twoGrants = `{"granted":[{"number":1,"index":20,"token":1798526400000020,"slot":0,"sequencer":"eyJ-_.an0.Zz9"},` +
-	`{"number":2,"index":21,"token":999999999999999999,"slot":3,"sequencer":"","after_release":true}],"queued":[{"number":3,"index":22}],"safe_ms":8900}`
+	`{"number":2,"index":21,"token":999999999999999999,"slot":3,"sequencer":""}],"queued":[{"number":3,"index":22}],"safe_ms":8900}`
 
 func checkReadsLikeJSON(t *testing.T, text string) {
 	t.Helper()

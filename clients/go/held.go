@@ -85,7 +85,7 @@ func (l *Lock) facts() holdFacts {
 	nodes := l.session.cluster
 	return holdFacts{
 		Lock: l.Name(), Sequencer: l.Sequencer(), Slot: l.Slot(), Token: l.Token(), isShared: l.acquisition.isShared,
-		isAfterRelease: l.acquisition.grant.AfterRelease, client: l.session.client, nodes: func() (*cluster, error) { return nodes, nil },
+		isAfterRelease: l.acquisition.grant.isAfterRelease, client: l.session.client, nodes: func() (*cluster, error) { return nodes, nil },
 	}
 }
 

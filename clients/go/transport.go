@@ -26,6 +26,7 @@ type response struct {
 	Index           int64
 	Granted, Queued []grant
 	AlsoGranted     []int64 `json:"also_granted"`
+	AfterRelease    []int64 `json:"after_release"`
 	Failed          []struct {
 		Number int64
 		Status int
@@ -71,7 +72,18 @@ type grant struct {
 	Number, Index, Token int64
 	Slot                 int
 	Sequencer            string
-	AfterRelease         bool `json:"after_release"`
+	isAfterRelease       bool
+}
+
+// markReleases relies on both lists having the same order.
+func (r *response) markReleases() {
+	rest := r.AfterRelease
+	for index := range r.Granted {
+		if len(rest) > 0 && rest[0] == r.Granted[index].Number {
+			r.Granted[index].isAfterRelease = true
+			rest = rest[1:]
+		}
+	}
 }
 
 func (r *response) isFromNode() bool {
@@ -180,6 +192,7 @@ func (t *transport) exchange(ctx context.Context, to *route, m message, limits l
 func decode(endpoint string, status int, content []byte, sent instant) (*response, *Error) {
 	reply := &response{sent: sent}
 	if status == http.StatusOK && unmarshalResponse(content, reply) == nil && reply.isFromNode() {
+		reply.markReleases()
 		return reply, nil
 	}
 	failure := &Error{status: status, mayHaveArrived: status >= 500}

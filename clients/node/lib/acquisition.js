@@ -45,6 +45,7 @@ export class Acquisition {
     this.name = request.lock;
     this.waits = request.wait;
     this.isShared = request.mode === "shared";
+    this.isAfterRelease = false;
     this.holdMax = request.hold_max_ms;
     this.isPatient = isPatient;
     /** The JSON of the request, without its number and its opening brace. */

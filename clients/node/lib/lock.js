@@ -107,7 +107,7 @@ export class Lock {
       sequencer: grant.sequencer,
       client: session.clientName ?? "",
       isShared,
-      isAfterRelease: Boolean(grant.after_release),
+      isAfterRelease: acquisition.isAfterRelease,
       cluster: () => session.cluster,
       check: () => this.check(),
       isReleased: () => this.#isReleased,

@@ -121,8 +121,9 @@ export class Outbox {
    */
   #readResponse(response) {
     const session = this.#session;
-    const { granted, queued = [], failed = [], safe_ms } = response.body;
+    const { granted, queued = [], failed = [], after_release, safe_ms } = response.body;
     if (safe_ms) session.poller.extend(new Lease(response));
+    session.noteReleases(after_release);
     for (const state of [...granted, ...queued]) session.update(state);
     /** @type {Map<number | undefined, Outcome>} */
     const failures = new Map();

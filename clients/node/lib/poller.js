@@ -153,6 +153,7 @@ export class Poller {
       this.#active = { index, numbers: new Set(active.numbers) };
       for (const acquisition of session.acquisitions.values()) this.loseIfGone(acquisition);
     }
+    session.noteReleases(response.body.after_release);
     for (const grant of granted) session.update(grant);
     for (const acquisition of also_granted.map((number) => session.acquisitions.get(number))) {
       if (acquisition && !acquisition.grant) session.outbox.acquire(acquisition);

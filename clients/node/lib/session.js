@@ -135,6 +135,14 @@ export class Session {
     return true;
   }
 
+  /** Takes the numbers of the grants whose previous holder has released the lock. */
+  noteReleases(numbers) {
+    for (const number of Array.isArray(numbers) ? numbers : []) {
+      const acquisition = this.acquisitions.get(number);
+      if (acquisition) acquisition.isAfterRelease = true;
+    }
+  }
+
   /** Applies what a response says about one acquisition. Responses can overtake each other. */
   update(state) {
     const acquisition = this.acquisitions.get(state.number);

@@ -56,13 +56,20 @@ export type Success<Operation extends keyof Bodies> = { body: Bodies[Operation];
 export type Failure = { error: PalisadeError; status?: number; hasTimedOut?: boolean; body?: undefined };
 
 type Queued = { number: number; index: number };
-export type Granted = Queued & { token: number; slot: number; sequencer: string; after_release?: boolean };
+export type Granted = Queued & { token: number; slot: number; sequencer: string };
 type Failed = { number: number; status: number; title: string; detail: string; advice: string };
 
 /** The fields that the checked modules read in the response to each operation. */
 export interface Bodies {
-  batch: { granted: Granted[]; queued?: Queued[]; failed?: Failed[]; safe_ms?: number };
-  poll: { index?: number; active?: { numbers: number[] }; granted?: Granted[]; also_granted?: number[]; safe_ms?: number };
+  batch: { granted: Granted[]; queued?: Queued[]; failed?: Failed[]; after_release?: number[]; safe_ms?: number };
+  poll: {
+    index?: number;
+    active?: { numbers: number[] };
+    granted?: Granted[];
+    also_granted?: number[];
+    after_release?: number[];
+    safe_ms?: number;
+  };
   get_lock: { lock: { token: number; slots: { slot: number; checkpoint?: string }[] } };
   get_status: { cluster_id: string };
   check_sequencer: { result: Omit<import("../index.d.ts").CheckResult, "isCurrent"> };

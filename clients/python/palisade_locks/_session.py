@@ -117,6 +117,9 @@ class Session:
             self._active, self._active_at = set(document["active"]["numbers"]), document["index"]
             for gone in [request for request in self.requests.values() if self._is_gone(request)]:
                 self._lose(gone, LockLost(*BROKEN))
+        after_release = set(document.get("after_release", ()))
+        for grant in document.get("granted", ()):
+            grant["after_release"] = grant["number"] in after_release
         for state in (*document.get("granted", ()), *document.get("queued", ())):
             if (request := self.requests.get(state["number"])) and not request.grant:
                 self._update(request, state)

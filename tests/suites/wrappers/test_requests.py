@@ -39,12 +39,17 @@ def open_request(program):
     return hold, db.within(None)
 
 
-@pytest.mark.stores("postgres", "mysql")
-def test_only_a_released_holder_gets_time_to_commit(program, second, store, cluster):
+@pytest.mark.stores("postgres", "pgbouncer", "mysql")
+def test_only_a_released_holder_gets_time_to_commit(program, second, kind, store, cluster):
     first, db = open_request(program)
-    first.release()
     with ThreadPoolExecutor() as threads:
-        later = threads.submit(second.lock(first.name).execute, insert(2))
+        # A waiter learns of its grant in another way than a caller that finds the lock free.
+        if kind != "postgres":
+            first.release()
+        later = threads.submit(lambda: second.lock(first.name).execute(insert(2)))
+        if kind == "postgres":
+            wait_until(lambda: cluster.lock(first.name)["queue"], "the next holder waits")
+            first.release()
         wait_until(lambda: store.sql(CLAIMING[store.kind]), "the next holder claims")
         time.sleep(WORK_SECONDS)
         db.do("commit")

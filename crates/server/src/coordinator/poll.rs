@@ -64,6 +64,9 @@ impl Coordinator {
         if self.keyring.has_switched_within(Duration::from_millis(session.ttl.0)) {
             self.repeat_grants(to, table, id, session, &mut response);
         }
+        let numbers = response.granted.iter().map(|grant| grant.number);
+        response.after_release =
+            numbers.filter(|&number| is_after_release(table, id, RequestNumber(number))).collect();
         Ok(response)
     }
 
@@ -107,12 +110,16 @@ impl Coordinator {
     ) -> Option<v1::BatchGrant> {
         let held = signer::sequencers(table, AcquisitionId { session, number }).into_iter().next()?;
         let (token, slot) = (held.token.get(), held.slot.0);
-        let previous = table.slot_memory(&held.lock, held.slot).and_then(|memory| memory.last.as_ref());
-        let after_release = previous.is_some_and(|previous| previous.ended.is_release());
         let unsigned = Unsigned { part: 0, sequencer: held };
         let sequencer = self.keyring.key().map(|key| to.sign(key.signer(), unsigned)).unwrap_or_default();
-        Some(v1::BatchGrant { number: number.0, index, token, slot, sequencer, after_release })
+        Some(v1::BatchGrant { number: number.0, index, token, slot, sequencer })
     }
+}
+
+fn is_after_release(table: &LockTable, session: SessionId, number: RequestNumber) -> bool {
+    let part =
+        table.grant(AcquisitionId { session, number }).and_then(|grant| grant.parts.into_iter().next());
+    part.and_then(|part| part.inherited).is_some_and(|previous| previous.ended.is_release())
 }
 
 /// Returns the log index of an index as clients see it.

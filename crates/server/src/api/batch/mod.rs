@@ -142,8 +142,8 @@ fn add(response: &mut v1::BatchResponse, answer: v1::Response) {
             let v1::GrantedPart { token, slot, sequencer, previous, .. } =
                 parts.into_iter().next().unwrap_or_default();
             let ended = previous.and_then(|previous| convert::common::ended_from(previous.ended));
-            let after_release = ended.is_some_and(EndReason::is_release);
-            response.granted.push(v1::BatchGrant { number, index, token, slot, sequencer, after_release });
+            response.after_release.extend(ended.is_some_and(EndReason::is_release).then_some(number));
+            response.granted.push(v1::BatchGrant { number, index, token, slot, sequencer });
         }
         Some(ResponseBody::Queued(queued)) => {
             response.queued.push(v1::BatchWait { number: queued.number, index })

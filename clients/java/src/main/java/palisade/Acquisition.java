@@ -34,6 +34,8 @@ final class Acquisition {
     /** A log entry at which the acquisition waited or held. It is 0 until the cluster has responded. */
     long index;
     volatile Json grant;
+    /** The previous holder has released the lock. */
+    volatile boolean isAfterRelease;
     /** When the start of a limited hold was first sent, or null. The cluster counts from its arrival, so it ends the hold later. */
     Moment startSent;
     /** Is null until the caller gets the lock. */

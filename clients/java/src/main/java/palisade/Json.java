@@ -29,10 +29,6 @@ record Json(Map<?, ?> fields) {
         return fields.get(name) != null;
     }
 
-    boolean isTrue(String name) {
-        return Boolean.TRUE.equals(fields.get(name));
-    }
-
     long number(String name) {
         return cast(fields.get(name), Long.class, name);
     }

@@ -59,7 +59,7 @@ public final class Lock extends Held implements AutoCloseable {
 
     @Override
     boolean isAfterRelease() {
-        return acquisition.grant.isTrue("after_release");
+        return acquisition.isAfterRelease;
     }
 
     /** Returns whether you can still rely on the lock. It only reads the clocks, and is correct right after a pause of the JVM. */

@@ -120,6 +120,12 @@ final class Poller {
             activeAt = body.number("index");
             List.copyOf(session.acquisitions.values()).forEach(this::loseIfGone);
         }
+        for (long number : body.list("after_release", Long.class)) {
+            Acquisition acquisition = session.acquisitions.get(number);
+            if (acquisition != null) {
+                acquisition.isAfterRelease = true;
+            }
+        }
         body.list("granted", Json.class).forEach(session::update);
         body.list("queued", Json.class).forEach(session::update);
         for (long number : body.list("also_granted", Long.class)) {

@@ -92,3 +92,13 @@ def test_database_for_tests_rejects_a_stale_token(site):
     site.connect(options=new).execute(WRITE)
     with pytest.raises(psycopg.Error, match="stale token"):
         site.connect(options=old).execute(WRITE)
+
+
+def test_skipped_jobs_hide_no_table(site):
+    script = """{ seq -f 'the job %g was skipped, because' 60; echo 'writing to orders'; } >> "$PALISADE_TEST_NOTES" """
+    lines = site.must("dev", "--", "sh", "-c", script).stderr.splitlines()
+    assert (lines[0], lines[-1], len(lines)) == (
+        "writing to orders",
+        "palisade: this test run has 10 more lines about skipped jobs",
+        52,
+    )

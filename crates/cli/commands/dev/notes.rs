@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 pub(super) const VARIABLE: &str = "PALISADE_TEST_NOTES";
 /// Each process of a test run repeats the lines of the others, so the file can be much longer than what is printed.
 const BYTES_MAX: u64 = 16 << 20;
-/// More lines would hide the result of the tests.
-const LINES_MAX: usize = 50;
+/// Each key has its own line, and more of them would hide the result of the tests. The lines about tables are all printed.
+const SKIPS_MAX: usize = 50;
 
 pub(super) struct Notes {
     pub(super) path: PathBuf,
@@ -32,12 +32,13 @@ impl Notes {
             say!("palisade: could not read which writes this test run made without a token: {error}");
         }
         let text = String::from_utf8_lossy(&bytes);
-        let lines: BTreeSet<&str> = text.lines().collect();
-        for line in lines.iter().take(LINES_MAX) {
+        let (skips, others): (BTreeSet<&str>, BTreeSet<&str>) =
+            text.lines().partition(|line| line.contains(" was skipped, "));
+        for line in others.iter().chain(skips.iter().take(SKIPS_MAX)) {
             say!("{}", line.replace(char::is_control, " "));
         }
-        if lines.len() > LINES_MAX {
-            say!("palisade: this test run has {} more such lines", lines.len() - LINES_MAX);
+        if skips.len() > SKIPS_MAX {
+            say!("palisade: this test run has {} more lines about skipped jobs", skips.len() - SKIPS_MAX);
         }
     }
 }

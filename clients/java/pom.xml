@@ -4,7 +4,7 @@
 
   <groupId>palisade</groupId>
   <artifactId>palisade-locks</artifactId>
-  <version>0.2.0</version>
+  <version>0.3.0</version>
 
   <name>Palisade client</name>
   <description>Distributed locks with fencing tokens: the Java client of Palisade</description>

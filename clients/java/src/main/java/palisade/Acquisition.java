@@ -20,6 +20,7 @@ final class Acquisition {
     final boolean waits;
     /** 0 if the hold has no limit. */
     final long holdMaxMillis;
+    final Thread caller = Thread.currentThread();
     final CompletableFuture<Decision> decided = new CompletableFuture<>();
     /** Completes after the release. It has the reason if the lock was lost before, and otherwise null. */
     final CompletableFuture<String> released = new CompletableFuture<>();

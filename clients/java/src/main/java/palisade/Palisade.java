@@ -25,7 +25,8 @@ import java.util.concurrent.Semaphore;
  * }
  * }</pre>
  *
- * <p>Errors are unchecked {@link PalisadeException}s. Locks aren't reentrant: a thread that requests its own lock waits for itself.
+ * <p>Errors are unchecked {@link PalisadeException}s. Locks aren't reentrant: a thread that requests its own lock waits for itself,
+ * and the client logs a warning.
  */
 public final class Palisade implements AutoCloseable {
     /** Limits the calls of {@link #holder} and {@link #check} that are under way, and with them the connections. */

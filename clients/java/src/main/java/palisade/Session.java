@@ -164,6 +164,11 @@ final class Session {
         return unanswered.isEmpty() ? lastNumber + 1 : unanswered.iterator().next().number;
     }
 
+    synchronized boolean isHeldByThisThread(String name) {
+        return acquisitions.values().stream().anyMatch(
+                own -> own.caller == Thread.currentThread() && own.name.equals(name) && own.hold != null && own.hold.isLive());
+    }
+
     /** Ends the holds that have passed their holdMax, and those that the application has forgotten. */
     void checkHolds() {
         List.copyOf(limited).forEach(this::checkHoldMax);

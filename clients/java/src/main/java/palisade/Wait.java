@@ -1,5 +1,6 @@
 package palisade;
 
+import java.lang.System.Logger.Level;
 import java.util.Optional;
 import java.util.function.Function;
 import palisade.Acquisition.Decision;
@@ -21,6 +22,8 @@ record Wait(String name, String json, long timeoutMillis, long holdMaxMillis, Mo
     private static final long LATE_CLEANUP_MILLIS = 50;
     /** If the JVM still runs this long after {@link ExitHook}, another hook is probably waiting for this thread. */
     private static final long POSTPONE_MILLIS = 1_000;
+    /** A thread may have passed its lock to another one, which closes it soon. So only a longer wait for it gets a warning. */
+    private static final long OWN_LOCK_MILLIS = 1_000;
 
     /** Returns nothing if the lock wasn't free in time. {@code send} adds an acquisition to a session, and returns that. */
     Optional<Lock> run(Function<Acquisition, Session> send) throws InterruptedException {
@@ -62,6 +65,7 @@ record Wait(String name, String json, long timeoutMillis, long holdMaxMillis, Mo
 
     private Decision decide(Session session, Acquisition acquisition) throws InterruptedException {
         try {
+            warnOfOwnLock(session, acquisition);
             if (acquisition.waits && !Background.isDoneWithin(acquisition.decided, timeoutMillis - started.ageMillis())) {
                 // Callers take an empty result to mean that another client does the work, so the cluster must have said that.
                 session.timeOut(acquisition);
@@ -74,6 +78,15 @@ record Wait(String name, String json, long timeoutMillis, long holdMaxMillis, Mo
             session.withdraw(acquisition);
             awaitCleanup(acquisition);
             throw thrown;
+        }
+    }
+
+    /** Code that was written for a reentrant lock would otherwise hang in silence. */
+    private void warnOfOwnLock(Session session, Acquisition acquisition) throws InterruptedException {
+        boolean isLong = timeoutMillis - started.ageMillis() > OWN_LOCK_MILLIS;
+        if (isLong && !Background.isDoneWithin(acquisition.decided, OWN_LOCK_MILLIS) && session.isHeldByThisThread(name)) {
+            Background.log(Level.WARNING, "the thread " + acquisition.caller.getName() + " waits for " + name
+                    + ", which it has acquired itself and not closed; locks aren't reentrant, so pass the Lock to the code that needs it");
         }
     }
 

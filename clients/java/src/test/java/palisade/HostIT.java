@@ -17,6 +17,8 @@ import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ForkJoinPool;
 import java.util.concurrent.FutureTask;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.logging.Logger;
 import org.junit.After;
 import org.junit.Rule;
 import org.junit.Test;
@@ -94,6 +96,23 @@ public class HostIT {
         new Thread(acquired).start();
         acquired.get().close();
         client.tryLock("handed over").orElseThrow().close();
+    }
+
+    @Test
+    public void onlyAThreadThatWaitsForItsOwnLockIsWarned() throws Exception {
+        var messages = new LinkedBlockingQueue<String>();
+        Logger logger = Logger.getLogger("palisade");
+        logger.setFilter(record -> !record.getMessage().contains("nested") || messages.add(record.getMessage()));
+        try (Lock outer = client.lock("nested")) {
+            var other = new FutureTask<>(() -> client.tryLock(outer.name(), Duration.ofSeconds(2)));
+            new Thread(other, "other").start();
+            assertTrue(other.get().isEmpty());
+            assertTrue(client.tryLock("nested", Duration.ofSeconds(5)).isEmpty());
+            String expected = "the thread " + Thread.currentThread().getName() + " waits for nested, which it has acquired itself";
+            assertEquals(expected, messages.take().split(" and not closed")[0]);
+        } finally {
+            logger.setFilter(null);
+        }
     }
 
     @Test

@@ -124,12 +124,11 @@ func (w wrapping) NewGate(link bridge.Link) bridge.Gate {
 	return &gate{wrapping: w, link: link}
 }
 
-func init() {
-	bridge.NewPool = func(fences any, lender bridge.Lender) bridge.Pool {
-		w := wrapping{store: postgres, spares: &spares{lender: lender}, isInTests: isTestRun()}
-		for _, fence := range fences.([]*Fence) {
-			w.bindings = append(w.bindings, &binding{fence: fence})
-		}
-		return w
+// PoolForPgx serves the packages pgxv4 and pgxv5. Your program calls their Wrap instead.
+func PoolForPgx(fences []*Fence, lender bridge.Lender) bridge.Pool {
+	w := wrapping{store: postgres, spares: &spares{lender: lender}, isInTests: isTestRun()}
+	for _, fence := range fences {
+		w.bindings = append(w.bindings, &binding{fence: fence})
 	}
+	return w
 }

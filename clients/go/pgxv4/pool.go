@@ -27,7 +27,7 @@ type Pool struct {
 func Wrap(pool *pgxpool.Pool, fence *palisade.Fence, more ...*palisade.Fence) *Pool {
 	p := &Pool{base: pool}
 	p.querier = querier{p.enter}
-	p.fences = bridge.NewPool(append([]*palisade.Fence{fence}, more...), bridge.Lender{Lend: p.lend, IsFull: p.isFull})
+	p.fences = palisade.PoolForPgx(append([]*palisade.Fence{fence}, more...), bridge.Lender{Lend: p.lend, IsFull: p.isFull})
 	return p
 }
 

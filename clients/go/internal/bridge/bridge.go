@@ -40,6 +40,3 @@ type Pool interface {
 	NeedsGate(context.Context) bool
 	NewGate(Link) Gate
 }
-
-// NewPool is set by package palisade. The fences are a []*palisade.Fence.
-var NewPool func(fences any, lender Lender) Pool

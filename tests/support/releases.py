@@ -10,7 +10,7 @@ import tempfile
 from cluster import REPOSITORY, TARGET
 
 FORMATS = REPOSITORY / "tests/formats"
-PROMISES = REPOSITORY / "docs/guarantees.md"
+TABLE_OF_RELEASES = REPOSITORY / "docs/operate/upgrade.md"
 # The releases whose programs and data must work with this checkout. `just add-release` has written a folder for each of them.
 RELEASES = sorted(path.parent.name for path in FORMATS.glob("*/calls.json"))
 

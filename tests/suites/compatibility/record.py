@@ -5,7 +5,6 @@ just add-release COMMIT
 
 import json
 import os
-import re
 import shutil
 import sys
 import tempfile
@@ -17,7 +16,7 @@ import store
 import stored
 import stored_bucket
 from cluster import NODES, REPOSITORY, Cluster
-from releases import FORMATS, PROMISES, build, git, run_in, source
+from releases import FORMATS, TABLE_OF_RELEASES, build, git, run_in, source
 from replay import Player
 from steps import STEPS
 
@@ -67,12 +66,6 @@ def record(release, s3, out):
             stored.pack(Path(folder), out / f"{name}.tar.xz")
 
 
-def add_to_promises(release):
-    text, count = re.subn(r"(the releases are the commits .*?) and (\w+)\.", rf"\1, \2 and {release}.", PROMISES.read_text())
-    assert count == 1, f"{PROMISES} has no list of releases"
-    PROMISES.write_text(text)
-
-
 if __name__ == "__main__":
     if len(sys.argv) != 2:
         sys.exit(__doc__)
@@ -83,5 +76,4 @@ if __name__ == "__main__":
         Path(work, commit).mkdir()
         record(commit, s3, Path(work, commit))
         shutil.move(Path(work, commit), FORMATS)
-    add_to_promises(commit)
-    print(f"recorded {commit}; commit {FORMATS / commit} and {PROMISES}")
+    print(f"recorded {commit}; add its row to {TABLE_OF_RELEASES}, and commit that page with {FORMATS / commit}")

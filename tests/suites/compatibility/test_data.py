@@ -7,7 +7,7 @@ import pytest
 import stored
 import stored_bucket
 from cluster import PROGRAM, REPOSITORY, wait_until
-from releases import FORMATS, PROMISES, RELEASES, assert_kept, git, recorded
+from releases import FORMATS, RELEASES, TABLE_OF_RELEASES, assert_kept, git, recorded
 
 each_release = pytest.mark.parametrize("release", RELEASES)
 each_engine = pytest.mark.parametrize("engine", stored.ENGINES)
@@ -59,8 +59,8 @@ def test_publications_continue(release, s3, tmp_path):
 
 
 @each_release
-def test_the_promises_name_the_release(release):
-    assert release in PROMISES.read_text()
+def test_the_table_of_releases_has_the_release(release):
+    assert f"({release}) |" in TABLE_OF_RELEASES.read_text()
 
 
 def test_released_fixtures_are_unchanged():

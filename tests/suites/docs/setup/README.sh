@@ -1,5 +1,3 @@
-# Prepares the test that runs the commands of README.md. That page starts its own clusters, with the program that
-# `cargo run` has built.
-remove_programs_from_path
-cargo build
+# Prepares the test that runs the commands of README.md. That page starts its own cluster.
+add_three_machines
 run_servers_in_background

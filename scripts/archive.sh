@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds palisade-VERSION-PROCESSOR-linux.tar.gz and its checksum, and prints the path of the archive.
-# docs/operate/systemd.md lists the contents.
+# docs/install.md lists the contents.
 #
 #   scripts/archive.sh OUT_DIR [PROGRAM]      [default: compile the program with scripts/optimize.sh]
 #

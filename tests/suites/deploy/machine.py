@@ -21,8 +21,8 @@ SYSTEMD_FILES = [
 ]
 DPKG_PACKAGES = ["diffutils", "dpkg", "init-system-helpers:all", "perl-base"]
 # systemd needs SYS_ADMIN to mount its cgroups, and to build the file system that the unit's restrictions describe.
-# Without KILL, it could not send SIGTERM to a node.
-CAPABILITIES = "CHOWN DAC_OVERRIDE FOWNER KILL SETGID SETPCAP SETUID SYS_ADMIN SYS_CHROOT".split()
+# Without KILL, it could not send SIGTERM to a node. The unit of Prometheus has a user namespace, which needs SETFCAP.
+CAPABILITIES = "CHOWN DAC_OVERRIDE FOWNER KILL SETFCAP SETGID SETPCAP SETUID SYS_ADMIN SYS_CHROOT".split()
 BOOT = r"""
     mkdir -p /etc/systemd/system /var/tmp
     printf '[Unit]\nDescription=Empty target\n' > /etc/systemd/system/sysinit.target
@@ -42,7 +42,7 @@ def systemd_image():
 
 
 class Machine:
-    def __init__(self, sandbox, name, files):
+    def __init__(self, sandbox, name, files, image=None):
         """Boots NAME.example.com, and copies the contents of the folder `files` to root's home."""
         self.name = name
         self.container = sandbox.start(
@@ -59,7 +59,7 @@ class Machine:
             "--security-opt=apparmor=unconfined",
             "--cap-drop=ALL",
             *(f"--cap-add={capability}" for capability in CAPABILITIES),
-            systemd_image(),
+            image or systemd_image(),
             *["sh", "-ec", BOOT],
         )
         retry(lambda: self.shell("systemctl is-active multi-user.target"))

@@ -1,4 +1,4 @@
-"""Checks the systemd unit, and runs docs/operate/systemd.md and docs/operate/upgrade.md from the release archive in three containers."""
+"""Checks the systemd unit, and installs and upgrades three containers from the archive, as docs/install.md and docs/operate/upgrade.md say."""
 
 import subprocess
 import tempfile
@@ -6,6 +6,7 @@ import unittest
 from pathlib import Path
 
 from machine import Machine
+from guide import CONNECT, start_cluster
 from support import PROGRAM, REPOSITORY, Sandbox, code_blocks, packages, retry, run
 
 UNIT = REPOSITORY / "deploy/systemd/palisade.service"
@@ -34,36 +35,20 @@ class Archive(unittest.TestCase):
             run("tar", "-xzf", archive, "--strip-components=1", cwd=folder)
             self.assertNotRegex(run("readelf", "--sections", "--wide", f"{folder}/palisade"), r"\.symtab|\.debug_info")
             machines = [Machine(sandbox, name, packages()) for name in ["n1", "n2", "n3"]]
-            self.install(machines, code_blocks(Path(folder, "docs/operate/systemd.md"), "sh"))
+            self.install(machines, code_blocks(Path(folder, "docs/install.md"), "sh")["Archive"])
             self.upgrade(machines, code_blocks(Path(folder, "docs/operate/upgrade.md"), "sh")["# Upgrade a cluster"])
 
-    def install(self, machines, page):
-        first, _, last = machines
-        install = page.pop("Install the program")
+    def install(self, machines, commands):
+        first, *others = machines
         for machine in machines:
-            machine.shell(install)
-        first.shell(page.pop("Create the cluster key"))
-        key = first.shell("cat cluster.key")
-
-        configure, start = page.pop("Configure each node"), page.pop("Start each node")
-        for machine in machines:
-            machine.shell("cat > cluster.key", input=f"{key}\n")
-            machine.shell(configure.replace("NODE=n1", f"NODE={machine.name}"))
-            machine.shell(start)
-            machine.shell("systemctl is-enabled palisade; systemctl is-active palisade")
-        # This block also creates a context in ~/.config, which each machine needs for the upgrade. Each attempt first deletes
-        # the context of the previous one.
-        take_lock = page.pop("Take a lock")
-        for machine in machines:
-            retry(lambda: self.assertIn("it works", machine.shell(f"rm -rf ~/.config\n{take_lock}")))
-
-        prevent_bootstrap = page.pop("Prevent a second bootstrap")
-        for machine in machines:
-            machine.shell(prevent_bootstrap)
-        last.reboot()
-        retry(lambda: last.shell("systemctl is-active palisade"))
+            machine.shell(commands)
+        start_cluster(machines)
+        # Each machine needs a context for the upgrade.
+        for machine in others:
+            machine.shell(CONNECT)
+        others[-1].reboot()
+        retry(lambda: others[-1].shell("systemctl is-enabled palisade; systemctl is-active palisade"))
         first.shell("palisade status --wait-ready --timeout 2m")
-        self.assertEqual(page, {}, "this test must run every section of the page")
 
     def upgrade(self, machines, commands):
         invocation = "systemctl show --property=InvocationID palisade"

@@ -9,6 +9,7 @@ import unittest
 from pathlib import Path
 
 from cluster import free_port
+from guide import CREATE_KEY, START_NODE
 from machine import Machine
 from package_links import links_of
 from support import BASE_PACKAGES, REPOSITORY, Sandbox, code_blocks, packages, retry, run
@@ -74,9 +75,7 @@ class DebianPackage(unittest.TestCase):
             self.assertIn("rejected", machine.shell("palisade demo").lower())
             machine.shell("ls /usr/share/man/man1/palisade-lock.1.gz /usr/share/bash-completion/completions/palisade")
 
-            page = code_blocks(REPOSITORY / "docs/operate/systemd.md", "sh")
-            alone = page["Configure each node"].replace(",n2=n2.example.com:7171,n3=n3.example.com:7171", "")
-            machine.shell(page["Create the cluster key"] + alone + page["Start each node"])
+            machine.shell(CREATE_KEY + START_NODE.replace(",n2=n2.example.com:7171,n3=n3.example.com:7171", ""))
             machine.shell("palisade context new --key /etc/palisade/cluster.key --endpoints n1.example.com:7170")
             retry(lambda: machine.shell("palisade lock nightly -- true"))
 

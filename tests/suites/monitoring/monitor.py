@@ -19,7 +19,7 @@ import files
 import yaml
 from cluster import free_port, wait_until
 
-# The scrape jobs of Prometheus. "palisade" scrapes the metrics ports. "palisade-production" comes from docs/operate/monitoring.md, and
+# The scrape jobs of Prometheus. "palisade" scrapes the metrics ports. "palisade-production" comes from docs/production.md, and
 # scrapes the client ports with TLS and an access token.
 JOBS = {"palisade", "palisade-production"}
 # The longest wait for an alert to arrive or end. It is several times the shortened window of the rules (30 s), so that an
@@ -87,7 +87,9 @@ class Monitor(contextlib.ExitStack):
 
     def _start_prometheus(self):
         cluster = self.cluster
-        script = 'palisade() { "$PALISADE_BIN" "$@"; }\n' + files.code_block("sh", "palisade.token")
+        script = 'palisade() { "$PALISADE_BIN" "$@"; }\n'
+        script += "palisade access add prometheus | jq -r .token > palisade.token\npalisade context authority > palisade-authority.pem\n"
+        # This command and the rule below are from docs/operate/monitoring.md.
         script += files.code_block("sh", "observe nightly")
         subprocess.run(["bash", "-eo", "pipefail", "-c", script], cwd=cluster.folder, env=cluster.environment, check=True)
         rules = re.sub(r"\[\d+m\]", "[30s]", (files.FOLDER / "alerts.yml").read_text())

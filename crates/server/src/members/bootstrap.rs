@@ -83,6 +83,9 @@ fn initial_members<'a>(
         if node.node_name != peer {
             return Err(JoinError::OtherNode { peer, address, found: node.node_name.clone() });
         }
+        if node.members.is_empty() {
+            return Err(JoinError::OnlyJoins { peer, address });
+        }
         if node.members != ours {
             return Err(JoinError::OtherList {
                 peer,

@@ -12,6 +12,12 @@ pub enum JoinError {
     )]
     OtherList { peer: String, address: String, theirs: String, ours: String },
     #[error(
+        "could not bootstrap the cluster, because {peer} at {address} has no data and may only join: it has --join \
+         (PALISADE_JOIN), or its --members lack its own name. If a cluster exists, start this node with --join too. To create \
+         one, correct {peer}, and start all nodes again"
+    )]
+    OnlyJoins { peer: String, address: String },
+    #[error(
         "{peer} was started with another cluster key than this node; start every node with a copy of the same file"
     )]
     OtherKey { peer: String },

@@ -165,7 +165,7 @@ final class Session {
     }
 
     synchronized boolean isHeldByThisThread(String name) {
-        return acquisitions.values().stream().anyMatch(
+        return holds > 0 && acquisitions.values().stream().anyMatch(
                 own -> own.caller == Thread.currentThread() && own.name.equals(name) && own.hold != null && own.hold.isLive());
     }
 

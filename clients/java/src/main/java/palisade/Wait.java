@@ -36,6 +36,9 @@ record Wait(String name, String json, long timeoutMillis, long holdMaxMillis, Mo
                     return Optional.of(session.handOver(acquisition));
                 }
                 case BUSY -> {
+                    if (timeoutMillis <= OWN_LOCK_MILLIS) {
+                        warnOfOwnLock(session);
+                    }
                     awaitCleanup(acquisition);
                     return Optional.empty();
                 }
@@ -65,7 +68,9 @@ record Wait(String name, String json, long timeoutMillis, long holdMaxMillis, Mo
 
     private Decision decide(Session session, Acquisition acquisition) throws InterruptedException {
         try {
-            warnOfOwnLock(session, acquisition);
+            if (timeoutMillis > OWN_LOCK_MILLIS && !Background.isDoneWithin(acquisition.decided, OWN_LOCK_MILLIS - started.ageMillis())) {
+                warnOfOwnLock(session);
+            }
             if (acquisition.waits && !Background.isDoneWithin(acquisition.decided, timeoutMillis - started.ageMillis())) {
                 // Callers take an empty result to mean that another client does the work, so the cluster must have said that.
                 session.timeOut(acquisition);
@@ -81,11 +86,10 @@ record Wait(String name, String json, long timeoutMillis, long holdMaxMillis, Mo
         }
     }
 
-    /** Code that was written for a reentrant lock would otherwise hang in silence. */
-    private void warnOfOwnLock(Session session, Acquisition acquisition) throws InterruptedException {
-        boolean isLong = timeoutMillis - started.ageMillis() > OWN_LOCK_MILLIS;
-        if (isLong && !Background.isDoneWithin(acquisition.decided, OWN_LOCK_MILLIS) && session.isHeldByThisThread(name)) {
-            Background.log(Level.WARNING, "the thread " + acquisition.caller.getName() + " waits for " + name
+    /** Code that was written for a reentrant lock would otherwise hang, or skip its work, in silence. */
+    private void warnOfOwnLock(Session session) {
+        if (session.isHeldByThisThread(name)) {
+            Background.log(Level.WARNING, "the thread " + Thread.currentThread().getName() + " requests " + name
                     + ", which it has acquired itself and not closed; locks aren't reentrant, so pass the Lock to the code that needs it");
         }
     }

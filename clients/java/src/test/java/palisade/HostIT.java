@@ -99,7 +99,7 @@ public class HostIT {
     }
 
     @Test
-    public void onlyAThreadThatWaitsForItsOwnLockIsWarned() throws Exception {
+    public void onlyAThreadThatRequestsItsOwnLockIsWarned() throws Exception {
         var messages = new LinkedBlockingQueue<String>();
         Logger logger = Logger.getLogger("palisade");
         logger.setFilter(record -> !record.getMessage().contains("nested") || messages.add(record.getMessage()));
@@ -107,9 +107,11 @@ public class HostIT {
             var other = new FutureTask<>(() -> client.tryLock(outer.name(), Duration.ofSeconds(2)));
             new Thread(other, "other").start();
             assertTrue(other.get().isEmpty());
-            assertTrue(client.tryLock("nested", Duration.ofSeconds(5)).isEmpty());
-            String expected = "the thread " + Thread.currentThread().getName() + " waits for nested, which it has acquired itself";
-            assertEquals(expected, messages.take().split(" and not closed")[0]);
+            String expected = "the thread " + Thread.currentThread().getName() + " requests nested, which it has acquired itself";
+            for (int seconds : new int[] {0, 3}) {
+                assertTrue(client.tryLock("nested", Duration.ofSeconds(seconds)).isEmpty());
+                assertEquals(expected, messages.take().split(" and not closed")[0]);
+            }
         } finally {
             logger.setFilter(null);
         }

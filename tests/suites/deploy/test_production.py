@@ -30,8 +30,14 @@ PRACTICE_START, PRACTICE_LOSS = blocks("Practice on one machine")
 
 class MachineWithoutSystemd(Machine):
     def __init__(self, sandbox):
-        self.container = sandbox.start("n1", "--init", f"--volume={packages()}:/files:ro", "--workdir=/root", debian_image(), "sleep", "1d")
+        options = ["--init", f"--volume={packages()}:/files:ro", "--workdir=/root"]
+        self.container = sandbox.start("n1", *options, debian_image(), "sleep", "1d")
         self.shell("cp /files/* .")
+
+
+def run_by_mistake(machine, block):
+    """Runs a block as a reader's shell does, which continues after a failure. Later steps show that nothing was lost."""
+    machine.shell(f"set +e\n{block}", check=False)
 
 
 def jobs(machine):
@@ -103,6 +109,7 @@ class Production(unittest.TestCase):
         first, *others = machines
         self.assertIn("REJECTED", first.shell(CREATE_JOB + FENCE))
         self.assertEqual(invoices(first), ["1"])
+        run_by_mistake(first, CREATE_JOB)
         first.shell(WRITE_COMMAND)
         copy("billing", first, others)
         for machine in machines:
@@ -112,6 +119,7 @@ class Production(unittest.TestCase):
 
     def monitor(self, machine):
         machine.shell(INSTALL_PROMETHEUS, timeout=900)
+        run_by_mistake(machine, INSTALL_PROMETHEUS)
         add_to_prometheus(machine)
         # In a container without systemd, Debian's scripts start their service, but exit with 1. A reader's shell continues too.
         self.assertEqual(machine.shell(f"set +e\n{START_PROMETHEUS}").count("=> 1 @"), 3)
@@ -120,7 +128,11 @@ class Production(unittest.TestCase):
         retry(lambda: machine.shell(alert))
 
     def restore(self, machine):
+        machine.shell("mv /var/backups/palisade.jsonl elsewhere")
+        run_by_mistake(machine, RESTORE)
+        machine.shell("test ! -e /var/backups/palisade.jsonl; mv elsewhere /var/backups/palisade.jsonl")
         machine.shell(RESTORE)
+        run_by_mistake(machine, RESTORE)
         self.assertEqual({name for name, job in jobs(machine).items() if job["schedule"]}, {"backup", "billing"})
         self.assertEqual(invoices(machine), ["1", "2"], "the backup has the job's last run")
         refused = machine.shell(". /opt/billing/env; psql -c 'DELETE FROM invoices' 2>&1 || true")

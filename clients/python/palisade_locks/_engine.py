@@ -26,7 +26,7 @@ from ._context import Context
 from ._http import Pool
 from ._log import log
 from ._outcome import Outcome
-from ._threads import new_mutex, unpatched, will_fork_in_c
+from ._threads import new_mutex, unpatched, wait_until_gone, will_fork_in_c
 
 T = TypeVar("T")
 
@@ -73,6 +73,7 @@ class Engine:
         self._inbox: deque[Callable[[], None]] = deque()
         self._is_woken = self._is_stopping = False
         self._stopped: Outcome[None] = Outcome()
+        self._thread_id = 0
         # `loop.call_soon_threadsafe` ignores each OSError, including a TimeoutError from a signal handler.
         self._bell, self._ear = socket.socketpair()
         self._bell.setblocking(False)
@@ -136,9 +137,10 @@ class Engine:
     def stop_if_idle(self) -> None:
         """Ends the thread unless a session or a report needs it, and waits for that."""
         is_stopping = self.submit(self._stop_if_idle())
-        deadline = monotonic() + TIDY_SECONDS
+        deadline = monotonic() + EXIT_SECONDS
         if is_stopping.wait(deadline) and is_stopping.get():
             self._stopped.wait(deadline)
+            wait_until_gone(self._thread_id, deadline)
 
     def _keep(self, work: Coroutine[Any, Any, None], tasks: set[asyncio.Task[Any]]) -> None:
         task = self.loop.create_task(work)
@@ -156,6 +158,7 @@ class Engine:
         self.run_inbox()
 
     def _run(self) -> None:
+        self._thread_id = _thread.get_native_id()
         self.loop.add_reader(self._ear.fileno(), self._answer_bell)
         self.loop.call_later(TIDY_SECONDS, self._tidy)
         self.loop.run_forever()
@@ -242,7 +245,7 @@ def engine() -> Engine:
 
 
 def prepare_for_fork() -> None:
-    """Stops an idle engine in the master of uWSGI. A worker can inherit a thread's request for the GIL, and then hangs."""
+    """Stops an idle engine in the master of uWSGI. A worker hangs if it inherits a thread's mutex or request for the GIL."""
     if will_fork_in_c() and _current and not _current.is_inherited and threading.active_count() == 1:
         _current.stop_if_idle()
 

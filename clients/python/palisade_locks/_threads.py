@@ -8,11 +8,15 @@ import _thread
 import contextlib
 import functools
 import importlib
+import os
 import sys
 import threading
+import time
 from collections.abc import Callable
 from types import ModuleType
 from typing import Any
+
+from ._clock import monotonic
 
 Work = Callable[[], object]
 
@@ -43,6 +47,18 @@ def start_thread(work: Work, name: str) -> None:
         unpatched(_thread, "start_new_thread")(work, ())
     else:
         threading.Thread(target=work, name=name, daemon=True).start()
+
+
+def wait_until_gone(native_id: int, deadline: float) -> None:
+    """Waits until the system has removed a thread that has run its last line of Python.
+
+    Such a thread still cleans up for OpenSSL, under a global mutex. After a fork at that moment, the child can never use TLS.
+    Without /proc, this only gives the thread a moment.
+    """
+    sleep = unpatched(time, "sleep")
+    sleep(0.005)
+    while os.path.exists(f"/proc/self/task/{native_id}") and monotonic() < deadline:
+        sleep(0.001)
 
 
 def greenlet_starter() -> Callable[[Work], None] | None:

@@ -143,3 +143,21 @@ def test_child_of_a_fork_in_c_starts_its_own_engine(program):
             held.check()
     """) as process:
         assert output_of(process) == "0.0\n"
+
+
+SLOW_END_OF_THREAD = """
+import ctypes, os, sys, types, palisade_locks
+from palisade_locks._engine import engine
+sys.modules["uwsgi"] = types.SimpleNamespace(worker_id=lambda: 0)
+libc, key = ctypes.CDLL(None), ctypes.c_uint()
+# As OpenSSL does, this runs C code when the engine's thread ends, after its last line of Python.
+libc.pthread_key_create(ctypes.byref(key), libc.usleep)
+with palisade_locks.connect().lock(sys.argv[1]):
+    engine().call(lambda: libc.pthread_setspecific(key, ctypes.c_void_p(500_000)))
+print(len(os.listdir("/proc/self/task")))
+"""
+
+
+def test_master_of_uwsgi_has_no_ending_thread_when_it_forks(cluster, name):
+    with python("-c", SLOW_END_OF_THREAD, name) as process:
+        assert output_of(process) == "1\n"

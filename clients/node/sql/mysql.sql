@@ -341,8 +341,11 @@ BEGIN
     INSERT INTO palisade_seats VALUES (of_cluster, of_lock, of_slot, 0, 0, 0, NULL, FALSE, utc_timestamp(6));
     INSERT INTO palisade_seats VALUES (of_cluster, of_lock, of_slot, 4294967295, 0, 0, NULL, FALSE, utc_timestamp(6));
     SELECT calls INTO total FROM palisade_marks WHERE cluster = of_cluster AND lock_name = of_lock AND slot = of_slot FOR UPDATE;
+    -- The first row is read by its key. In a range, MySQL would also lock the gap before it.
+    SELECT total + coalesce(sum(crc32(concat_ws('/', seat, token, checked_at))), 0) INTO total FROM palisade_seats
+        WHERE cluster = of_cluster AND lock_name = of_lock AND slot = of_slot AND seat = 0 AND token > 0 LOCK IN SHARE MODE;
     SELECT total + coalesce(sum(crc32(concat_ws('/', seat, token, checked_at))), 0) INTO total FROM palisade_seats FORCE INDEX (PRIMARY)
-        WHERE cluster = of_cluster AND lock_name = of_lock AND slot = of_slot AND seat >= 0 AND seat < 4294967295 AND token > 0
+        WHERE cluster = of_cluster AND lock_name = of_lock AND slot = of_slot AND seat > 0 AND seat < 4294967295 AND token > 0
         LOCK IN SHARE MODE;
     UPDATE palisade_seats SET session_id = total, token = presented
         WHERE cluster = of_cluster AND lock_name = of_lock AND slot = of_slot AND seat = 4294967295;

@@ -84,14 +84,16 @@ def test_stale_share_that_waits_causes_no_deadlock_with_the_handover(shop):
     run(waiting, "START TRANSACTION", call("share", OLD), "COMMIT")
     run(holding, "START TRANSACTION", call("share", OLD))
 
+    # The status of InnoDB won't do, because in MySQL it leaves out a transaction that hasn't written yet.
     def count_waits():
-        return run(admin, "SHOW ENGINE INNODB STATUS")[0][2].partition("LIST OF TRANSACTIONS")[2].count("LOCK WAIT")
+        return int(run(admin, "SHOW GLOBAL STATUS LIKE 'Innodb_row_lock_current_waits'")[0][1])
 
+    before = count_waits()
     with ThreadPoolExecutor() as threads:
         admitting = threads.submit(run, later, "START TRANSACTION", call("admit", NEW), "COMMIT")
-        wait_until(lambda: count_waits() == 1, "the admit waits")
+        wait_until(lambda: count_waits() == before + 1, "the admit waits")
         sharing = threads.submit(run, waiting, "START TRANSACTION", call("share", OLD))
-        wait_until(lambda: count_waits() == 2, "the share waits")
+        wait_until(lambda: count_waits() == before + 2, "the share waits")
         holding.commit()
         admitting.result()
         with fails_with(30412):

@@ -25,10 +25,10 @@ class Mysql(Store):
         name = f"orders{next(NUMBERS)}"
         require = f"CALL palisade_require('{CLUSTER}', '{LOCK}')"
         setup = f"""CREATE DATABASE {name}; USE {name};\n{sql}
-            CREATE TABLE sets (version int AUTO_INCREMENT PRIMARY KEY, holder text, elements text);
+            CREATE TABLE versions (version int AUTO_INCREMENT PRIMARY KEY, holder text, elements text);
             CREATE TABLE other (id int);"""
         for event in ("INSERT", "UPDATE", "DELETE"):
-            setup += f"CREATE TRIGGER on_{event} BEFORE {event} ON sets FOR EACH ROW {require};"
+            setup += f"CREATE TRIGGER on_{event} BEFORE {event} ON versions FOR EACH ROW {require};"
         subprocess.run(["mariadb", "--no-defaults", "-u", "root", "-S", socket], input=setup, text=True, check=True)
         self.address = {"unix_socket": socket, "user": "root", "database": name, "autocommit": True}
         self.admin = self.enter_context(pymysql.connect(**self.address))
@@ -67,7 +67,7 @@ class Mysql(Store):
     def reset(self, scenario, holders):
         # A connection remembers which tokens it has checked, so each schedule has new ones.
         self.first_token += len(holders)
-        self.run(self.admin, "TRUNCATE sets; DELETE FROM palisade_marks; DELETE FROM palisade_seats")
+        self.run(self.admin, "TRUNCATE versions; DELETE FROM palisade_marks; DELETE FROM palisade_seats")
         self.prepare(scenario, holders)
 
     def all_wait(self, running, holders):

@@ -7,7 +7,7 @@ from schedules import ConflictError, StaleError
 from store_base import CLUSTER, LOCK, Store
 
 NUMBERS = itertools.count()
-RESET = """DELETE FROM sets; DELETE FROM palisade_marks;
+RESET = """DELETE FROM versions; DELETE FROM palisade_marks;
     SELECT setval(oid, 0) FROM pg_class
         WHERE relname ^@ 'palisade_marks_by_' AND CASE WHEN relkind = 'S' THEN pg_sequence_last_value(oid) <> 0 END"""
 
@@ -32,10 +32,10 @@ class Postgres(Store):
             db.execute(f"CREATE DATABASE {self.address['dbname']}")
         self.admin = self.enter_context(psycopg.connect(user="postgres", **self.address))
         self.admin.execute(f"""{sql};
-            CREATE TABLE sets (version int GENERATED ALWAYS AS IDENTITY, holder text, elements text);
+            CREATE TABLE versions (version int GENERATED ALWAYS AS IDENTITY, holder text, elements text);
             CREATE TABLE other (id int);
-            GRANT ALL ON sets, other TO job;
-            SELECT palisade_fence_tables(ARRAY['sets'], '{CLUSTER}', ARRAY['{LOCK}'], ARRAY['job'])""")
+            GRANT ALL ON versions, other TO job;
+            SELECT palisade_fence_tables(ARRAY['versions'], '{CLUSTER}', ARRAY['{LOCK}'], ARRAY['job'])""")
 
     def connect(self, holder, way):
         hold = f"-c palisade.hold={CLUSTER}:0:{self.token(holder)}:{LOCK.encode().hex()}"
@@ -66,7 +66,7 @@ class Postgres(Store):
     def reset(self, scenario, holders):
         self.resets += 1
         if self.resets % 50 == 0:
-            self.admin.execute("VACUUM sets, palisade.palisade_marks")
+            self.admin.execute("VACUUM versions, palisade.palisade_marks")
         self.admin.execute(RESET)
         self.prepare(scenario, holders)
 

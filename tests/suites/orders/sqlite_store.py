@@ -17,11 +17,11 @@ class Sqlite(Store):
 
     def __init__(self, journal_mode, sql):
         super().__init__()
-        self.path = f"{self.enter_context(tempfile.TemporaryDirectory(dir=memory_folder()))}/sets.db"
+        self.path = f"{self.enter_context(tempfile.TemporaryDirectory(dir=memory_folder()))}/versions.db"
         self.admin = self.open()
         self.callback(self.admin.close)
         self.admin.executescript(f"""PRAGMA journal_mode = {journal_mode}; {sql};
-            CREATE TABLE sets (version INTEGER PRIMARY KEY, holder, elements); CREATE TABLE other (id)""")
+            CREATE TABLE versions (version INTEGER PRIMARY KEY, holder, elements); CREATE TABLE other (id)""")
 
     def open(self):
         return sqlite3.connect(self.path, timeout=0, isolation_level=None, check_same_thread=False)
@@ -30,7 +30,7 @@ class Sqlite(Store):
         db = self.open()
         db.execute("CREATE TEMP TABLE palisade_hold AS SELECT ?, ?, 0, ?", [CLUSTER, LOCK, self.token(holder)])
         if way == "connection":
-            db.execute(f"CREATE TEMP TRIGGER fenced BEFORE INSERT ON sets BEGIN {ADMIT}; END")
+            db.execute(f"CREATE TEMP TRIGGER fenced BEFORE INSERT ON versions BEGIN {ADMIT}; END")
         return db
 
     def run(self, db, sql):
@@ -53,7 +53,7 @@ class Sqlite(Store):
         return BusyError()
 
     def reset(self, scenario, holders):
-        self.admin.executescript("DELETE FROM sets; DELETE FROM palisade_marks")
+        self.admin.executescript("DELETE FROM versions; DELETE FROM palisade_marks")
         self.prepare(scenario, holders)
 
     def all_wait(self, running, _):

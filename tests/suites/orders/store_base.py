@@ -1,6 +1,6 @@
 """What the stores of the search share.
 
-The table `sets` keeps each version of the set as a new row. With one row, the store itself would notice most conflicts.
+The table `versions` keeps each version of the set as a new row. With one row, the store itself would notice most conflicts.
 """
 
 import contextlib
@@ -70,10 +70,10 @@ class Store(contextlib.ExitStack):
             if action == "disconnect":
                 self.disconnect(self.key(holder))
             elif action == "read":
-                rows = self.run(db, "SELECT elements FROM sets ORDER BY version DESC LIMIT 1")
+                rows = self.run(db, "SELECT elements FROM versions ORDER BY version DESC LIMIT 1")
                 holder.seen = rows[0][0] if rows else ""
             elif action == "write":
-                self.run(db, f"INSERT INTO sets (holder, elements) VALUES ('{holder.name}', '{holder.seen}{holder.name}')")
+                self.run(db, f"INSERT INTO versions (holder, elements) VALUES ('{holder.name}', '{holder.seen}{holder.name}')")
             else:
                 self.run(db, STATEMENTS.get(action) or self.statement(holder, action))
         except self.ERROR as error:
@@ -101,4 +101,4 @@ class Store(contextlib.ExitStack):
 
     def written(self):
         """Returns the set that each holder has written."""
-        return dict(self.run(self.admin, "SELECT holder, elements FROM sets"))
+        return dict(self.run(self.admin, "SELECT holder, elements FROM versions"))

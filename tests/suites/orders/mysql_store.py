@@ -13,6 +13,8 @@ NUMBERS = itertools.count()
 STALE, NO_CURRENT_TOKEN = 30412, 30428
 # A changed record, a deadlock, and three ways in which a connection ends.
 CONFLICTS = {1020, 1213, 1927, 2006, 2013}
+MYSQL_WAITS = """SELECT processlist_id FROM performance_schema.data_lock_waits
+    JOIN performance_schema.threads ON thread_id = requesting_thread_id"""
 
 
 class Mysql(Store):
@@ -70,10 +72,16 @@ class Mysql(Store):
         self.run(self.admin, "TRUNCATE versions; DELETE FROM palisade_marks; DELETE FROM palisade_seats")
         self.prepare(scenario, holders)
 
-    def all_wait(self, running, holders):
-        # The tables in information_schema that show lock waits are up to 100 ms old.
+    def waiting_for_rows(self):
+        """Returns the IDs of the connections that wait. The tables in information_schema are up to 100 ms old."""
+        if "MariaDB" not in self.admin.get_server_info():
+            # MySQL's status leaves out a transaction that hasn't written yet.
+            return {row[0] for row in self.run(self.admin, MYSQL_WAITS)}
         status = self.run(self.admin, "SHOW ENGINE INNODB STATUS")[0][2].partition("LIST OF TRANSACTIONS")[2]
-        waiting = {int(thread) for thread in re.findall(r"^LOCK WAIT.*\n\w+ thread id (\d+)", status, re.MULTILINE)}
+        return {int(thread) for thread in re.findall(r"^LOCK WAIT.*\n\w+ thread id (\d+)", status, re.MULTILINE)}
+
+    def all_wait(self, running, holders):
+        waiting = self.waiting_for_rows()
         sleeping = {row[0] for row in self.run(self.admin, "SHOW PROCESSLIST") if row[6] == "User sleep"}
 
         def waits(holder):

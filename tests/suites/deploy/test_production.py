@@ -144,7 +144,8 @@ class Production(unittest.TestCase):
         first.shell("rm /var/backups/palisade.jsonl; palisade jobs --delete billing; palisade jobs --delete backup")
         for machine in machines:
             machine.shell(r"sed -Ei 's/^[0-9]+ [0-9]+ /* * /' /etc/cron.d/{billing,palisade-*} || test $HOSTNAME != n1")
-        retry(lambda: self.assertIn("skipped on", first.shell("palisade why billing")))
+        # `why` exits with 1 if the lock is free.
+        retry(lambda: self.assertIn("skipped on", first.shell("palisade why billing", check=False)))
         retry(lambda: first.shell("test -s /var/backups/palisade.jsonl"))
         self.assertEqual(invoices(first), ["1", "2", "3"])
 

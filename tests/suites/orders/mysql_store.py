@@ -13,8 +13,6 @@ NUMBERS = itertools.count()
 STALE, NO_CURRENT_TOKEN = 30412, 30428
 # A changed record, a deadlock, and three ways in which a connection ends.
 CONFLICTS = {1020, 1213, 1927, 2006, 2013}
-MYSQL_WAITS = """SELECT processlist_id FROM performance_schema.data_lock_waits
-    JOIN performance_schema.threads ON thread_id = requesting_thread_id"""
 
 
 class Mysql(Store):
@@ -75,10 +73,16 @@ class Mysql(Store):
     def waiting_for_rows(self):
         """Returns the IDs of the connections that wait. The tables in information_schema are up to 100 ms old."""
         if "MariaDB" not in self.admin.get_server_info():
-            # MySQL's status leaves out a transaction that hasn't written yet.
-            return {row[0] for row in self.run(self.admin, MYSQL_WAITS)}
+            return self.waiting_in_mysql()
         status = self.run(self.admin, "SHOW ENGINE INNODB STATUS")[0][2].partition("LIST OF TRANSACTIONS")[2]
         return {int(thread) for thread in re.findall(r"^LOCK WAIT.*\n\w+ thread id (\d+)", status, re.MULTILINE)}
+
+    def waiting_in_mysql(self):
+        """MySQL's status leaves out a transaction that hasn't written, and data_locks can name the wrong thread. So this counts."""
+        sessions = self.run(self.admin, "SHOW PROCESSLIST")
+        busy = {row[0] for row in sessions if row[4] == "Query" and row[6] != "User sleep"} - {self.admin.thread_id()}
+        ((waits,),) = self.run(self.admin, "SELECT count(*) FROM performance_schema.data_locks WHERE lock_status = 'WAITING'")
+        return busy if waits == len(busy) else set()
 
     def all_wait(self, running, holders):
         waiting = self.waiting_for_rows()

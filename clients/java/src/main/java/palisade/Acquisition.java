@@ -32,6 +32,8 @@ final class Acquisition {
     boolean wasSent;
     /** The caller's timeout has passed. So the wait ends as soon as the cluster says that the lock is busy. */
     boolean hasTimedOut;
+    /** The caller has requested this lock again while it held it. */
+    boolean wasRequestedAgain;
     /** A log entry at which the acquisition waited or held. It is 0 until the cluster has responded. */
     long index;
     volatile Json grant;

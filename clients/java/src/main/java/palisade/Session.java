@@ -164,9 +164,19 @@ final class Session {
         return unanswered.isEmpty() ? lastNumber + 1 : unanswered.iterator().next().number;
     }
 
-    synchronized boolean isHeldByThisThread(String name) {
-        return holds > 0 && acquisitions.values().stream().anyMatch(
-                own -> own.caller == Thread.currentThread() && own.name.equals(name) && own.hold != null && own.hold.isLive());
+    /** Returns whether this thread holds the lock itself, but only once for each hold, so that a loop can't fill the log. */
+    synchronized boolean findsOwnHoldFirst(String name) {
+        if (holds == 0) {
+            return false;
+        }
+        for (Acquisition own : acquisitions.values()) {
+            if (own.caller == Thread.currentThread() && own.name.equals(name) && own.hold != null && own.hold.isLive()) {
+                boolean isFirst = !own.wasRequestedAgain;
+                own.wasRequestedAgain = true;
+                return isFirst;
+            }
+        }
+        return false;
     }
 
     /** Ends the holds that have passed their holdMax, and those that the application has forgotten. */

@@ -88,7 +88,7 @@ record Wait(String name, String json, long timeoutMillis, long holdMaxMillis, Mo
 
     /** Code that was written for a reentrant lock would otherwise hang, or skip its work, in silence. */
     private void warnOfOwnLock(Session session) {
-        if (session.isHeldByThisThread(name)) {
+        if (session.findsOwnHoldFirst(name)) {
             Background.log(Level.WARNING, "the thread " + Thread.currentThread().getName() + " requests " + name
                     + ", which it has acquired itself and not closed; locks aren't reentrant, so pass the Lock to the code that needs it");
         }

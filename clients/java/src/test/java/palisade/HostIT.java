@@ -99,19 +99,20 @@ public class HostIT {
     }
 
     @Test
-    public void onlyAThreadThatRequestsItsOwnLockIsWarned() throws Exception {
+    public void onlyAThreadThatRequestsItsOwnLockIsWarnedAndOnlyOnce() throws Exception {
         var messages = new LinkedBlockingQueue<String>();
         Logger logger = Logger.getLogger("palisade");
         logger.setFilter(record -> !record.getMessage().contains("nested") || messages.add(record.getMessage()));
-        try (Lock outer = client.lock("nested")) {
-            var other = new FutureTask<>(() -> client.tryLock(outer.name(), Duration.ofSeconds(2)));
+        String expected = "the thread " + Thread.currentThread().getName() + " requests %s, which it has acquired itself";
+        try (Lock polled = client.lock("nested/polled"); Lock awaited = client.lock("nested/awaited")) {
+            var other = new FutureTask<>(() -> client.tryLock(polled.name(), Duration.ofSeconds(2)));
             new Thread(other, "other").start();
             assertTrue(other.get().isEmpty());
-            String expected = "the thread " + Thread.currentThread().getName() + " requests nested, which it has acquired itself";
-            for (int seconds : new int[] {0, 3}) {
-                assertTrue(client.tryLock("nested", Duration.ofSeconds(seconds)).isEmpty());
-                assertEquals(expected, messages.take().split(" and not closed")[0]);
-            }
+            assertTrue(client.tryLock(polled.name()).isEmpty());
+            assertTrue(client.tryLock(polled.name()).isEmpty());
+            assertTrue(client.tryLock(awaited.name(), Duration.ofSeconds(3)).isEmpty());
+            assertEquals(expected.formatted(polled.name()), messages.take().split(" and not closed")[0]);
+            assertEquals(expected.formatted(awaited.name()), messages.take().split(" and not closed")[0]);
         } finally {
             logger.setFilter(null);
         }

@@ -178,6 +178,12 @@ def backup_items(path):
     return [json.loads(line) for line in path.read_text().splitlines()[1:-1]]
 
 
+def check_checkpoint(cluster, part):
+    """Checks that the stored worker has access, and gets its checkpoint."""
+    script = 'test "$(cat "$PALISADE_CHECKPOINT_FILE")" = "row 7"'
+    cluster.run("--context", cluster.data / f"{part}-worker.json", "lock", f"{part}/held", "--checkpoint", "sh", "-c", script)
+
+
 def check_backup(program, folder):
     """Checks that each stopped node has all items of the backup, and that a new cluster restores them."""
     items = backup_items(folder / "backup.jsonl")
@@ -194,7 +200,6 @@ def check_backup(program, folder):
         del settings["settings"]["cluster_version"]
         assert not (lost := differences(settings, cluster.call("get_settings"))), "\n".join(lost)
         for part in PARTS:
-            script = 'test "$(cat "$PALISADE_CHECKPOINT_FILE")" = "row 7"'
-            cluster.run("--context", folder / f"{part}-worker.json", "lock", f"{part}/held", "--checkpoint", "sh", "-c", script)
+            check_checkpoint(cluster, part)
             if has_recipes(facts["holders"][part]):
                 recipes.check_once(cluster, part)

@@ -1,6 +1,6 @@
 """Upgrades a real build of each release to the tested program, one node after another and under load.
 
-Then it runs the release's own clients and conformance suite against the tested program.
+Then the release restores a backup of the tested program, and its own clients and conformance suite run against that program.
 
     tests/suites/compatibility/run --upgrade [RELEASE...]
 """
@@ -8,8 +8,11 @@ Then it runs the release's own clients and conformance suite against the tested 
 import contextlib
 import json
 import operator
+import shutil
 import subprocess
 import sys
+import tempfile
+from pathlib import Path
 
 import stored
 from cluster import NODES, PROGRAM, Cluster, wait_until
@@ -137,10 +140,32 @@ def keep_history(release, old):
         print(f"upgraded {release}: the history is whole", flush=True)
 
 
+def go_back(release, old, folder):
+    """Takes the way of docs/operate/upgrade.md back to a release, after the cluster version has risen."""
+    stored.write(PROGRAM, stored.ENGINES[0], folder)
+    with stored.StoredCluster(PROGRAM, folder) as cluster:
+        cluster.run("lock", "scheduled", "--schedule", "@daily", "true")
+        cluster.run("lock", "import", "--once", "orders-17.csv", "--keep-keys", "true")
+        last_token = cluster.call("lock", key="0" * 32, lock="last")["token"]
+        cluster.run("backup", folder / "backup.jsonl")
+    for node in NODES:
+        shutil.rmtree(folder / f"n{node + 1}")
+    with stored.StoredCluster(old, folder) as cluster:
+        cluster.run("restore", folder / "backup.jsonl", "--yes")
+        assert cluster.call("get_settings")["settings"]["waiters_per_lock_max"] == 500
+        for part in stored.PARTS:
+            stored.check_checkpoint(cluster, part)
+            assert not any(cluster.accepted_by(json.loads((folder / f"{part}-revoked.json").read_text())["token"]))
+        assert cluster.call("lock", key="1" * 32, lock="last")["token"] > last_token
+    print(f"went back to {release} with a backup", flush=True)
+
+
 if __name__ == "__main__":
     for release in sys.argv[1:] or RELEASES:
         program = build(release)
         for engine in stored.ENGINES:
             upgrade(release, program, engine)
         keep_history(release, program)
+        with tempfile.TemporaryDirectory() as temporary:
+            go_back(release, program, Path(temporary))
         run_in(release, "clients/check", PALISADE_BIN=str(PROGRAM))

@@ -24,6 +24,7 @@ const PADDING_BYTES: usize = 10_000;
 const TEST_EVERY: Duration = Duration::from_secs(2);
 /// Replaces `TEST_EVERY` after a failed test, and while the round trip of a link is uncertain.
 const RETRY: Duration = Duration::from_millis(250);
+const CONNECT_EVERY: Duration = Duration::from_secs(1);
 const RESPONSE_WAIT: Duration = Duration::from_secs(1);
 /// Replaces `RESPONSE_WAIT` for a new connection, whose handshakes take two more round trips.
 const CONNECT_WAIT: Duration = Duration::from_secs(2);
@@ -150,6 +151,17 @@ pub(crate) async fn run(coordinator: Arc<Coordinator>) {
         }))
         .await;
         *coordinator.vitals.links.lock() = summarize(&links, limit);
+    }
+}
+
+/// Runs forever, and keeps Raft's connections open on the links that work, so that a failover waits for no handshake.
+///
+/// It leaves out the other links. There, an attempt would take seconds to fail, and votes would wait behind it.
+pub(crate) async fn keep_connected(coordinator: Arc<Coordinator>) {
+    loop {
+        sleep(CONNECT_EVERY).await;
+        let reached = coordinator.vitals.links.lock().reached.clone();
+        join_all(reached.into_iter().map(|id| coordinator.replica.connect_to(NodeId(id)))).await;
     }
 }
 

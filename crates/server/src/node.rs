@@ -254,6 +254,7 @@ impl Node {
         self.tasks.spawn(lease_proposer::run(coordinator.clone()));
         self.tasks.spawn(fitness::run(coordinator.clone()));
         self.tasks.spawn(links::run(coordinator.clone()));
+        self.tasks.spawn(links::keep_connected(coordinator.clone()));
         self.tasks.spawn(storage_checks::run(coordinator.clone()));
         self.tasks.spawn(coordinator.clone().record_reports());
         self.tasks.spawn(upgrade::run(coordinator.clone(), self.router.clone()));

@@ -42,7 +42,11 @@ class Relay:
     def _accept(self):
         with contextlib.suppress(OSError):
             while True:
-                in_thread(self._serve, self.listener.accept()[0])
+                caller = self.listener.accept()[0]
+                if self.cluster.takes_new_connections:
+                    in_thread(self._serve, caller)
+                else:
+                    caller.close()
 
     def _serve(self, caller):
         ends = {self.node, self.cluster.owner_of(caller.getpeername()[1])}
@@ -83,6 +87,7 @@ class SlowCluster(Cluster):
         self.received = [[] for _ in NODES]
         # If this is a node, only its links are slow.
         self.distant = None
+        self.takes_new_connections = True
         self._relays = [Relay(self, node) for node in NODES]
         self.advertised = [relay.address for relay in self._relays]
         self.launcher = ["env", f"LD_PRELOAD={BUILT}/slow_flush.so", f"FLUSH_MS_FILE={self.folder}/flush-ms"]

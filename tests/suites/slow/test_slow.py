@@ -71,6 +71,19 @@ def test_recommended_timeouts_lose_no_lock(round_trip, flush):
         assert not recommended_options(cluster)
 
 
+def test_a_failover_needs_no_new_connection():
+    """On a slow link, the handshakes would take about as long as all the rest."""
+    with SlowCluster() as cluster:
+        leader = cluster.leader()
+        with cluster.killed((leader + 1) % 3):
+            assert is_granted(cluster, leader)
+        # A link is tested every 2 s, and gets its connections within one more.
+        time.sleep(6)
+        cluster.takes_new_connections = False
+        cluster.kill(cluster.leader())
+        wait_until(lambda: any(is_granted(cluster, node) for node in NODES), "another node leads", seconds=30)
+
+
 def test_each_node_says_that_a_cluster_without_grants_has_no_quorum():
     with SlowCluster() as cluster:
         cluster.slow_down(round_trip=0.32)

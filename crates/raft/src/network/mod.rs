@@ -4,7 +4,7 @@
 //! votes and other small messages. So a follower that catches up doesn't delay the heartbeats.
 //!
 //! Start with `client`, which sends the messages, and `server`, which receives them. `credentials` and `caller` check
-//! who sent a message, and `directory` keeps the connections.
+//! who sent a message, and `directory` keeps the connections. `standby` opens them ahead of an election.
 
 mod append_pacing;
 mod append_results;
@@ -15,3 +15,4 @@ pub(crate) mod directory;
 mod identify;
 pub(crate) mod server;
 mod snapshot_sending;
+mod standby;

@@ -44,6 +44,7 @@ use crate::elections::Elections;
 use crate::engine::Engine;
 use crate::error::{BootstrapError, ProposeError, ReplicaFailure, StartError, Stopped};
 use crate::network::credentials::Credentials;
+use crate::network::directory::Directory;
 use crate::replica::{
     Committed, Introduction, Leadership, LoadLevel, Observer, Outcome, PeerNode, Proposal, RaftStatus,
     ReplicaConfig, Role, Sink,
@@ -72,6 +73,7 @@ struct Inner {
     shared: Arc<Shared>,
     engine: Arc<dyn Engine>,
     credentials: Arc<Credentials>,
+    directory: Arc<Directory>,
     node: NodeId,
     clock: SharedClock,
     net: SharedNet,
@@ -282,6 +284,10 @@ impl Replica {
 
     pub(crate) fn timeouts(&self) -> Timeouts {
         self.inner.timeouts
+    }
+
+    pub(crate) fn directory(&self) -> &Directory {
+        &self.inner.directory
     }
 
     pub(crate) fn elections(&self) -> &Elections {

@@ -98,6 +98,7 @@ pub(super) async fn start(
         shared,
         engine,
         credentials,
+        directory,
         node: config.node,
         clock: host.clock,
         net: host.net,

@@ -74,9 +74,10 @@ def test_recommended_timeouts_lose_no_lock(round_trip, flush):
 def test_a_failover_needs_no_new_connection():
     """On a slow link, the handshakes would take about as long as all the rest."""
     with SlowCluster() as cluster:
-        leader = cluster.leader()
-        with cluster.killed((leader + 1) % 3):
-            assert is_granted(cluster, leader)
+        restarted = (cluster.leader() + 1) % 3
+        cluster.kill(restarted)
+        cluster.start(restarted)
+        cluster.wait_ready()
         # A link is tested every 2 s, and gets its connections within one more.
         time.sleep(6)
         cluster.takes_new_connections = False

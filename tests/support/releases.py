@@ -42,8 +42,9 @@ def source(release):
 
 
 def run_in(release, *command, **variables):
-    """Runs a command in the source of a release, with that release's own target folder."""
-    environment = os.environ | {"CARGO_TARGET_DIR": str(source(release) / "target")} | variables
+    """Runs a command in the source of a release, with that release's own target folder and Python modules."""
+    environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
+    environment |= {"CARGO_TARGET_DIR": str(source(release) / "target")} | variables
     subprocess.run(command, cwd=source(release), env=environment, check=True)
 
 

@@ -158,6 +158,9 @@ impl Crowd {
         // and would release their locks.
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let (release, may_release) = watch::channel(false);
+        // A runtime that shuts down still polls a few tasks. If the channel were closed by then, they would drop their
+        // guards, and the client would release these locks. So the runtime owns a sender, too.
+        let keeps_open = release.clone();
         let mut config = nodes.client_config(0);
         config.ttl = ttl;
         config.request_timeout = TTL_LONG;
@@ -184,7 +187,7 @@ impl Crowd {
             }
             // Keep the client and all sessions until the runtime ends, also the sessions that have no request.
             tokio::spawn(async move {
-                let _sessions = (client, sessions);
+                let _kept = (client, sessions, keeps_open);
                 std::future::pending::<()>().await;
             });
             Ok::<_, anyhow::Error>(())

@@ -133,3 +133,12 @@ def test_no_workflow_has_its_own_list_of_steps():
     assert {line for line in lines if "--tools" not in line} == {"", ' --all ${SIZE:+"$SIZE"} "$STEP"'}
     assert "checks:\n    uses: ./.github/workflows/all.yml" in workflows["release.yml"]
     assert re.search(r"publish:\n +needs: .*\bchecks\b", workflows["release.yml"])
+
+
+def test_upgrade_installs_the_tools_of_each_client():
+    listed = subprocess.run([REPOSITORY / ".ci/run", "--list"], check=True, capture_output=True, text=True).stdout
+    tools = {name: set(words.split()) for name, words in re.findall(r"^(\S+) .*\n((?: .*\n)*)", listed, re.MULTILINE)}
+    clients = [name for name in tools if name.startswith("clients-")]
+    assert clients
+    for name in clients:
+        assert tools[name] - tools["upgrade"] == set(), name

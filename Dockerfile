@@ -9,7 +9,7 @@ ARG BUILD_IMAGE=rust:1.95-bookworm
 ARG BASE_IMAGE=gcr.io/distroless/cc-debian12
 
 FROM ${BUILD_IMAGE} AS build
-# With `no`, the build takes a third of the time, and the program is slower (docs/performance.md).
+# With `no`, the build takes less than half the time. It optimizes for size, so the program is slower.
 ARG PGO=yes
 # The commit that `palisade --version` shows. The Git history isn't copied.
 ARG PALISADE_BUILD_COMMIT=
@@ -19,7 +19,7 @@ COPY . .
 RUN mkdir -p data prebuilt \
     && if [ ! -x prebuilt/palisade ]; then \
         if [ "$PGO" = no ]; then \
-            program=$(scripts/build-static.sh); \
+            program=$(CARGO_PROFILE_RELEASE_OPT_LEVEL=s scripts/build-static.sh); \
         else \
             rustup component add llvm-tools && program=$(scripts/optimize.sh); \
         fi \

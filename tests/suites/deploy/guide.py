@@ -22,12 +22,16 @@ def copy(path, source, targets):
         target.shell("base64 -d | tar -x", input=packed)
 
 
+def start_node(machine):
+    machine.shell(START_NODE.replace("NODE=n1", f"NODE={machine.name}"))
+
+
 def start_cluster(machines):
     first, *others = machines
     first.shell(CREATE_KEY)
     copy("cluster.key", first, others)
     for machine in machines:
-        machine.shell(START_NODE.replace("NODE=n1", f"NODE={machine.name}"))
+        start_node(machine)
     assert "Healthy" in first.shell(CONNECT)
     for machine in machines:
         machine.shell(PREVENT_BOOTSTRAP)

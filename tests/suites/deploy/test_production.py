@@ -6,7 +6,7 @@ import unittest
 
 import yaml
 from debian import debian_image
-from guide import CONNECT, PAGE, PREVENT_BOOTSTRAP, blocks, copy, start_cluster
+from guide import CONNECT, PAGE, PREVENT_BOOTSTRAP, blocks, copy, start_cluster, start_node
 from machine import Machine
 from support import Sandbox, docker, packages, retry
 
@@ -26,6 +26,7 @@ INSTALL_PROMETHEUS, START_PROMETHEUS = blocks("6. Monitor it")
 (BACK_UP,) = blocks("7. Back up")
 LOSE_DATA, START_EMPTY, RESTORE, PREVENT_BOOTSTRAP_AGAIN = blocks("8. Restore")
 PRACTICE_START, PRACTICE_LOSS = blocks("Practice on one machine")
+SAVED_FILES = re.findall("`(/.*?)`", re.search(r"\nAdd (`.*?) save on another machine", PAGE, re.DOTALL)[1])
 
 
 class MachineWithoutSystemd(Machine):
@@ -79,15 +80,12 @@ class Production(unittest.TestCase):
         self.create_job(machines)
         self.monitor(first)
         first.shell(BACK_UP)
+        self.restore_cluster(machines)
 
-        for block in (LOSE_DATA, START_EMPTY):
-            for machine in machines:
-                machine.shell(block)
-        self.restore(first)
-        for machine in machines:
-            machine.shell(PREVENT_BOOTSTRAP_AGAIN)
+        machines[:2] = self.replace(machines[:2])
+        self.restore_cluster(machines)
         self.assert_cron_runs_each_job_once(machines)
-        self.assert_failure_raises_an_alert(first)
+        self.assert_failure_raises_an_alert(machines[0])
 
     def test_one_machine_needs_no_systemd(self):
         machine = MachineWithoutSystemd(self.sandbox)
@@ -126,6 +124,32 @@ class Production(unittest.TestCase):
         restart, alert = re.search("`(service prometheus-alertmanager .*?)`.*`(amtool .*?)`", PAGE).groups()
         machine.shell(f"{restart} || true")
         retry(lambda: machine.shell(alert))
+
+    def replace(self, lost):
+        """Removes these machines, which begin with n1. Returns new ones that have only what the page says to save."""
+        key = lost[0].shell("base64 /etc/palisade/cluster.key")
+        saved = lost[0].shell(f"set -o pipefail; tar -c {' '.join(SAVED_FILES)} | base64")
+        docker("rm", "--force", *(machine.container for machine in lost))
+        machines = [self.boot(machine.name) for machine in lost]
+        for machine in machines:
+            machine.shell("base64 -d > cluster.key", input=key)
+            machine.shell("base64 -d | tar -x --strip-components=1 opt/billing", input=saved)
+            machine.shell(INSTALL)
+            start_node(machine)
+            machine.shell(PREVENT_BOOTSTRAP + INSTALL_JOB)
+        first = machines[0]
+        first.shell(CONNECT.splitlines()[0])
+        first.shell(INSTALL_PROMETHEUS.splitlines()[0], timeout=900)
+        first.shell("base64 -d | tar -x -C / && service prometheus restart", input=saved)
+        return machines
+
+    def restore_cluster(self, machines):
+        for block in (LOSE_DATA, START_EMPTY):
+            for machine in machines:
+                machine.shell(block)
+        self.restore(machines[0])
+        for machine in machines:
+            machine.shell(PREVENT_BOOTSTRAP_AGAIN)
 
     def restore(self, machine):
         machine.shell("mv /var/backups/palisade.jsonl elsewhere")

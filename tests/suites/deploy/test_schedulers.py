@@ -23,8 +23,9 @@ BERLIN = ZoneInfo("Europe/Berlin")
 def image_without_shell():
     """Returns an image that has only the program, and a job that prints its variables."""
     copy = f"COPY --from={palisade_image()} /usr/local/bin/palisade /usr/local/bin/"
-    # The debug build needs the libraries of this machine.
-    return build_image(f"FROM {import_image([PROGRAM])}\n{copy}\nCOPY report /report\n", report=Path(shutil.which("printenv")))
+    report = Path(shutil.which("printenv"))
+    # The job and a debug build need the libraries of this machine.
+    return build_image(f"FROM {import_image([PROGRAM, report])}\n{copy}\nCOPY report /report\n", report=report)
 
 
 class Schedulers(unittest.TestCase):

@@ -1,4 +1,5 @@
 // Prints the exported names of the Go package in a folder, one for each line, with their types but without parameter names.
+// Further arguments name unexported types, whose exported methods it also prints.
 package main
 
 import (
@@ -21,6 +22,7 @@ func main() {
 		log.Fatal(err)
 	}
 	for _, parsed := range packages {
+		printMethods(parsed, os.Args[2:])
 		// This removes all unexported names.
 		exported := doc.New(parsed, "", 0)
 		printAll(exported.Funcs, append(exported.Consts, exported.Vars...))
@@ -29,6 +31,20 @@ func main() {
 			printAll(append(named.Funcs, named.Methods...), append(named.Consts, named.Vars...))
 		}
 	}
+}
+
+func printMethods(parsed *ast.Package, receivers []string) {
+	ast.Inspect(parsed, func(node ast.Node) bool {
+		if method, isFunction := node.(*ast.FuncDecl); isFunction && method.Recv != nil && method.Name.IsExported() {
+			receiver := strings.TrimPrefix(types.ExprString(method.Recv.List[0].Type), "*")
+			for _, wanted := range receivers {
+				if receiver == wanted {
+					fmt.Println("method", receiver, method.Name, typeOf(method.Type))
+				}
+			}
+		}
+		return true
+	})
 }
 
 func printAll(functions []*doc.Func, values []*doc.Value) {

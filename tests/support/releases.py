@@ -7,6 +7,7 @@ import shutil
 import subprocess
 import tempfile
 
+import difference
 from cluster import REPOSITORY, TARGET
 
 FORMATS = REPOSITORY / "tests/formats"
@@ -20,7 +21,17 @@ def git(*arguments):
 
 
 def recorded(release, name):
-    return json.loads((FORMATS / release / name).read_text())
+    """Returns a whole document of a release, also if its file has only the difference from the release `base`."""
+    stored = json.loads((FORMATS / release / name).read_text())
+    if isinstance(stored, dict) and "base" in stored:
+        return difference.apply(recorded(stored["base"], name), stored["difference"])
+    return stored
+
+
+def predecessor(commit: str) -> str:
+    """Returns the newest release among the ancestors of a commit."""
+    ancestors = git("rev-list", "--topo-order", f"{commit}^@").decode().split()
+    return next(ancestor[:7] for ancestor in ancestors if ancestor[:7] in RELEASES)
 
 
 @functools.cache

@@ -1,5 +1,7 @@
 """Builds a release, and writes tests/formats/COMMIT with what it offers and what it stores. It never replaces a folder.
 
+The JSON files have only the difference from the previous release.
+
 just add-release COMMIT
 """
 
@@ -11,12 +13,13 @@ import tempfile
 from pathlib import Path
 
 import commands
+import difference
 import rust_api
 import store
 import stored
 import stored_bucket
 from cluster import NODES, REPOSITORY, Cluster
-from releases import FORMATS, TABLE_OF_RELEASES, build, git, run_in, source
+from releases import FORMATS, TABLE_OF_RELEASES, build, git, predecessor, recorded, run_in, source
 from replay import Player
 from steps import STEPS
 
@@ -46,15 +49,23 @@ def write_marks(release, folder):
     run_in(release, *test.split(), PALISADE_WRITE_MARKS=str(folder))
 
 
+def write_difference(base: str, document: object, path: Path) -> None:
+    earlier = recorded(base, path.name)
+    stored = {"base": base, "difference": difference.between(earlier, document)}
+    path.write_text(json.dumps(stored, indent=1, ensure_ascii=False) + "\n")
+    rebuilt = difference.apply(earlier, json.loads(path.read_text())["difference"])
+    assert rebuilt == document, f"the difference in {path.name} doesn't rebuild what the release has answered"
+
+
 def record(release, s3, out):
     program = build(release)
     documents = {
-        "commands.json": commands.command_lines(program),
+        "commands.json": sorted(set(commands.command_lines(program))),
         "calls.json": record_calls(program),
         "rust.json": rust_api.public_names(source(release), source(release) / "target"),
     }
     for name, document in documents.items():
-        (out / name).write_text(json.dumps(document, indent=1, ensure_ascii=False) + "\n")
+        write_difference(predecessor(release), document, out / name)
     for name in [*stored.ENGINES, "bucket", "marks"]:
         with tempfile.TemporaryDirectory() as folder:
             if name == "marks":

@@ -1,5 +1,6 @@
 """Checks that the program still has the protos, commands, flags, variables, routes, JSON fields and metrics of each release."""
 
+import functools
 import re
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
@@ -7,8 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 import commands
 import pytest
 from cluster import PROGRAM, REPOSITORY, Cluster
+from playback import playback_of
 from releases import RELEASES, assert_kept, recorded, source
-from replay import Player
 from steps import STEPS
 
 each_release = pytest.mark.parametrize("release", RELEASES)
@@ -40,7 +41,15 @@ def test_commands_and_flags_are_accepted(release):
     assert_kept(lines, accepted, "commands and flags")
 
 
-@pytest.mark.parametrize("line", ["nothing", "admin nothing", "lock --nothing", "lock --nothing VALUE", "-o nothing", "bench no"])
+# A command that took an unknown flag for one of its arguments would hide the removal of a flag.
+UNKNOWN_FLAGS = [
+    f"{command} --nothing{value}"
+    for command in ("lock", "elect", "shards", "drill", "dev", "jobs", "fence protect")
+    for value in ("", " VALUE")
+]
+
+
+@pytest.mark.parametrize("line", ["nothing", "admin nothing", "-o nothing", "bench no", *UNKNOWN_FLAGS])
 def test_unknown_commands_and_flags_are_not_accepted(line):
     assert not commands.is_accepted(PROGRAM, line)
 
@@ -48,11 +57,10 @@ def test_unknown_commands_and_flags_are_not_accepted(line):
 @each_release
 @pytest.mark.usefixtures("s3")
 def test_requests_and_commands_have_their_results(release):
-    calls = recorded(release, "calls.json")
-    with Cluster("--audit") as cluster, Player(cluster) as player:
-        for step in calls["steps"]:
-            assert_kept(step["result"], player.play(step, step["result"]), f"results of {step['name']!r}")
-        assert_kept(calls["audit"], player.audit_fields(), "fields of the audit log")
+    calls, playback = recorded(release, "calls.json"), playback_of(release)
+    for at, step in enumerate(calls["steps"]):
+        assert_kept(step["result"], playback.results[at], f"results of {step['name']!r}")
+    assert_kept(calls["audit"], playback.audits[release], "fields of the audit log")
 
 
 def test_the_next_release_will_record_each_command_and_route():
@@ -71,7 +79,7 @@ def test_the_next_release_will_record_each_command_and_route():
 def literals(checkout):
     for pattern in PRODUCTS:
         for path in checkout.glob(pattern):
-            if "test" not in path.name and "tests" not in path.relative_to(checkout).parts:
+            if not re.search(r"(^|_)tests?$", path.stem) and "tests" not in path.relative_to(checkout).parts:
                 code = re.split(r"^#\[cfg\(test\)\]\nmod tests \{", path.read_text(), flags=re.MULTILINE)[0]
                 code = re.sub(r"^\s*(//|/?\* ).*", "", code, flags=re.MULTILINE)
                 # Only the program prints JSON from literals.
@@ -79,7 +87,12 @@ def literals(checkout):
                 yield from (f"{pattern}: {name}" for name in found)
 
 
+@functools.cache
+def current_literals():
+    return set(literals(REPOSITORY))
+
+
 @each_release
 def test_variables_and_rare_fields_are_still_in_the_code(release):
     """Covers the names that no recorded call shows, such as a variable that a library reads."""
-    assert_kept(list(literals(source(release))), literals(REPOSITORY), "names")
+    assert_kept(list(literals(source(release))), current_literals(), "names")

@@ -3,8 +3,8 @@
 import pytest
 import store
 
-# Without this, a failed assertion in this module would show no values.
-pytest.register_assert_rewrite("stored_bucket")
+# Without this, a failed assertion in these modules would show no values.
+pytest.register_assert_rewrite("stored_bucket", "stored_jobs")
 
 
 @pytest.fixture(scope="session")

@@ -1,6 +1,8 @@
 """The requests and commands that record.py plays against a release. Add each new route and command, for the next release.
 
 The tests don't play this list, but the copies that were recorded. replay.py explains the fields of a step.
+
+Append new steps, and leave the earlier ones as they are. Then the next release shares a run with the last one (playback.py).
 """
 
 import shlex
@@ -216,4 +218,31 @@ POSTGRES = [
     with_postgres("fence uninstall --yes"),
 ]
 
-STEPS = SETUP + READS + CHANGES + BUCKETS + POSTGRES
+SCHEDULED = "lock scheduled --schedule 'CRON_TZ=Europe/Berlin 30 4 1 1 *' --grace 70m"
+JOBS = [
+    run(f"{SCHEDULED} -- env"),
+    run(f"{SCHEDULED} -- false"),
+    run("lock import --once orders-17.csv --keep-keys --signal-first-only -- true"),
+    read("jobs scheduled"),
+    run("jobs --delete import"),
+    run("jobs --delete import", "no such job"),
+    run("shards drained --count 1 --signal-first-only --kill-after 1s -- sh -c 'env; exec sleep 60'", stop_after=2, read=True),
+]
+
+HANDED_OVER = "the key of a successor".ljust(32, ".")
+HANDOVER = [
+    post("lock", "predecessor", key=HANDED_OVER + "2", lock="handed", ttl_ms=HOUR),
+    post("batch", "successor", key=HANDED_OVER, ttl_ms=HOUR, acquire=[{"number": 1, "lock": "handed", "wait": True}]),
+    post("unlock", "handing over", key=HANDED_OVER + "2"),
+    post("poll", "handed over", key=HANDED_OVER, after="${successor.queued.0.index}", wait_ms=5000),
+]
+
+REPORT_ONLY = [
+    with_postgres("fence protect orders --lock billing --report-only"),
+    with_postgres("""lock other -- psql -Xqc 'DELETE FROM orders'""", "a write without a token"),
+    with_postgres("fence status", "counted writes"),
+    with_postgres("fence protect orders --lock billing", "enforcing needs a confirmation"),
+    with_postgres("fence protect orders --lock billing --yes"),
+]
+
+STEPS = SETUP + READS + CHANGES + BUCKETS + POSTGRES + JOBS + HANDOVER + REPORT_ONLY

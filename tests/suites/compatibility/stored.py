@@ -14,12 +14,14 @@ import tarfile
 from pathlib import Path
 
 import recipes
+import stored_history
+import stored_jobs
 from cluster import NODES, CallFailed, Cluster, wait_until
 
 ENGINES = ["segments", "sled"]
 PARTS = ["snapshot", "log"]
 # Filling one part takes fewer log entries than this.
-SNAPSHOT_COUNT = 120
+SNAPSHOT_COUNT = 250
 DAY = 86_400_000
 # These fields describe the running program or the current time, and aren't stored.
 VOLATILE = re.compile(r".*ago_ms|.*remaining_ms|held_ms|waited_ms|index|health|connected|storm|newest_version")
@@ -107,15 +109,17 @@ def fill(cluster, part):
     wait_until(lambda: not cluster.lock(f"{part}/expired")["held"], "a lease ends")
     wait_until(lambda: call("list_writes", lock=held)["writes"], "the report is in the log")
     lease, member = recipes.fill(cluster, part)
-    return {"request": request, "token": token, "sequencer": sequencer, "released": released, "lease": lease}, [waiter, member]
+    known = {"request": request, "token": token, "sequencer": sequencer, "released": released, "lease": lease}
+    return known | {"jobs": stored_jobs.fill(cluster, part)}, [waiter, member]
 
 
 def reads():
     yield from [("get_settings", {}), ("list_principals", {}), ("get_keys", {}), ("list_sessions", {})]
     yield from [("list_incidents", {}), ("list_rejections", {}), ("list_jobs", {})]
+    yield from (("get_history", {"lock": lock}) for lock in stored_history.LOCKS)
     for part in PARTS:
         yield "list_writes", {"lock": f"{part}/held"}
-        yield "list_runs", {"lock": f"{part}/daily"}
+        yield from (("list_runs", {"lock": lock}) for lock in [f"{part}/daily", *stored_jobs.locks(part)])
         own = [f"{part}/{name}" for name in ("held", "pool", "read", "released", "broken", "expired")]
         for lock in [*own, *recipes.locks(part)]:
             yield from ((read, {"lock": lock}) for read in ("get_lock", "get_history"))
@@ -128,6 +132,7 @@ def snapshots(folder):
 def write(program, engine, folder):
     options = ["--storage", engine, "--snapshot-count", str(SNAPSHOT_COUNT), "--snapshot-catchup-entries", "0"]
     with StoredCluster(program, folder, *options) as cluster:
+        stored_history.fill(cluster)
         first, first_processes = fill(cluster, "snapshot")
         assert not any(snapshots(folder)), "raise SNAPSHOT_COUNT"
         while not all(taken := snapshots(folder)):
@@ -171,6 +176,8 @@ def check_nodes(program, folder, launcher=()):
                 recipes.check_once(cluster, part)
                 recipes.check_lease(cluster, part, holder["lease"])
                 recipes.check_shards(cluster, part)
+            if "jobs" in holder:
+                stored_jobs.check(cluster, part, holder["jobs"])
         cluster.run("status", "--wait-ready")
 
 
@@ -203,3 +210,5 @@ def check_backup(program, folder):
             check_checkpoint(cluster, part)
             if has_recipes(facts["holders"][part]):
                 recipes.check_once(cluster, part)
+            if jobs := facts["holders"][part].get("jobs"):
+                stored_jobs.check_scheduled_key(cluster, part, jobs)

@@ -94,10 +94,15 @@ def restart(cluster, node, program, is_killed=False):
     cluster.run("status", "--wait-ready", "--timeout", "100s")
 
 
+def with_release(cluster: Cluster, old: Path, *options: str) -> Cluster:
+    """Makes the nodes start as a release, with only these options. Releases before 0.2.0 refuse slow election timers."""
+    cluster.programs, cluster.options = [old for _ in NODES], [list(options) for _ in NODES]
+    return cluster
+
+
 def upgrade(release, old, engine):
     # Frequent snapshots make a restarted node fetch one from a leader that runs the other program.
-    cluster = Cluster("--storage", engine, "--snapshot-count", "500", "--snapshot-catchup-entries", "50")
-    cluster.programs = [old for _ in NODES]
+    cluster = with_release(Cluster(), old, "--storage", engine, "--snapshot-count", "500", "--snapshot-catchup-entries", "50")
     with cluster, Load(cluster, release, old) as load:
         # n1 goes back once. Each program leads while the other one follows.
         for node, program, leader in [(0, PROGRAM, 0), (0, old, 1), (0, PROGRAM, 1), (1, PROGRAM, 2), (2, PROGRAM, 0)]:
@@ -118,8 +123,7 @@ def past(cluster):
 
 
 def keep_history(release, old):
-    cluster = Cluster("--snapshot-count", "50", "--snapshot-catchup-entries", "5")
-    cluster.programs = [old for _ in NODES]
+    cluster = with_release(Cluster(), old, "--snapshot-count", "50", "--snapshot-catchup-entries", "5")
     with cluster:
         cluster.call("set_settings", settings={"history_others_max": 100})
         cluster.call("lock", key="0" * 32, lock="billing", client="frozen", ttl_ms=2000, lock_delay_ms=0)
@@ -150,7 +154,7 @@ def go_back(release, old, folder):
         cluster.run("backup", folder / "backup.jsonl")
     for node in NODES:
         shutil.rmtree(folder / f"n{node + 1}")
-    with stored.StoredCluster(old, folder) as cluster:
+    with with_release(stored.StoredCluster(old, folder), old) as cluster:
         cluster.run("restore", folder / "backup.jsonl", "--yes")
         assert cluster.call("get_settings")["settings"]["waiters_per_lock_max"] == 500
         for part in stored.PARTS:

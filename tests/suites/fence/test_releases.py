@@ -11,11 +11,14 @@ SQL = {release: file.read_text() for release in RELEASES if (file := source(rele
 WITH_RULES = [release for release in SQL if "palisade_fence(target" in SQL[release]]
 # These releases have patterns, and keep the rules in a table.
 WITH_STORED_RULES = [release for release in SQL if "palisade_rules" in SQL[release]]
+# These releases have tables that only count the writes without a token.
+WITH_REPORTS = [release for release in SQL if "palisade_report_tables" in SQL[release]]
 
 
 def test_each_release_is_tested_with_the_rules_that_it_had():
     assert set(SQL) - set(WITH_RULES) == {"54ec172", "b73de67"}
     assert set(WITH_RULES) - set(WITH_STORED_RULES) == {"4b18279"}
+    assert set(WITH_STORED_RULES) - set(WITH_REPORTS) == {"1e0699e"}
 
 
 @pytest.mark.parametrize("release", SQL)
@@ -90,6 +93,45 @@ def test_stored_rules_of_a_release_still_apply(site, release, is_upgraded):
     site.assert_writes()
     with pytest.raises(psycopg.Error, match="stale token"):
         earlier.execute(WRITE)
+
+
+def counts(site):
+    return {table["table"].rpartition(".")[2]: table["count"] for table in site.status()["unfenced"]}
+
+
+@pytest.mark.parametrize("is_upgraded", [False, True])
+@pytest.mark.parametrize("release", WITH_REPORTS)
+def test_report_only_table_of_a_release_keeps_counting(site, release, is_upgraded):
+    cluster = site.cluster.call("get_status")["cluster_id"]
+    site.sql(SQL[release])
+    site.sql(f"""CREATE TABLE enforced (run int); SELECT palisade_fence('enforced', '{cluster}', ARRAY['{site.lock}']);
+        SELECT palisade_report_tables('{{orders}}', '{cluster}', ARRAY['{site.lock}']);
+        SELECT palisade_claim('{cluster}', '{site.lock}', 0, 7)""")
+    earlier = site.connect(options=f"-c palisade.hold={cluster}:0:7:{site.lock.encode().hex()}")
+    earlier.execute(WRITE)
+    for _ in range(2):
+        site.sql(WRITE, "app")
+    if is_upgraded:
+        site.sql(site.must("fence", "print", "postgres").stdout)
+
+    status = site.status()
+    assert (status["problems"], [mark["mark"] for mark in status["marks"]]) == ([], [7])
+    assert sorted(table["is_enforced"] for table in status["tables"]) == [False, True]
+    assert [(table["count"], bool(table["last_at"])) for table in status["unfenced"]] == [(2, True)]
+    site.assert_refused("INSERT INTO enforced VALUES (1)")
+    site.sql(WRITE, "app")
+    site.assert_writes()
+    assert counts(site) == {"orders": 3}
+    with pytest.raises(psycopg.Error, match="stale token"):
+        earlier.execute(WRITE)
+
+    # The stored rule also makes the successor of the table report, until the second step enforces it.
+    site.sql("DROP TABLE orders; CREATE TABLE orders (run int)")
+    before = counts(site)["orders"]
+    site.sql(WRITE)
+    assert counts(site) == {"orders": before + 1}
+    site.protect("--yes")
+    site.assert_refused(WRITE)
 
 
 def test_another_role_keeps_using_the_functions_of_version_4(site):

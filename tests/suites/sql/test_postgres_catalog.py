@@ -1,7 +1,7 @@
 """DDL is judged by the catalog: with saved triggers, old snapshots, many partitions, and several tables of marks."""
 
 import pytest
-from common import CLUSTER, LOCK, NEW, OLD, hold, released
+from common import CLUSTER, LOCK, NEW, OLD, hold, released, releases_with
 from postgres_common import INSERT, call, claim, outcome, protect, set_up, value
 
 from palisade_locks.fence import PostgresFence
@@ -134,7 +134,8 @@ def test_new_partition_reads_no_trigger_of_the_others(connect):
     assert (gaps(admin), outcome(db, "TRUNCATE new"), outcome(db, "TRUNCATE late")) == (0, "PF428", None)
 
 
-@pytest.mark.parametrize("release", ["4b18279", "1e0699e"])
+# The first two releases have no `palisade_fence`.
+@pytest.mark.parametrize("release", sorted(set(releases_with("postgres.sql")) - {"54ec172", "b73de67"}))
 def test_check_in_one_table_of_marks_never_counts_for_the_other(connect, release):
     east, west = connect("owner"), connect("owner")
     connect().execute(f"GRANT CREATE ON DATABASE {east.info.dbname} TO owner")

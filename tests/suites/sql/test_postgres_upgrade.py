@@ -84,7 +84,8 @@ def test_published_marks_keep_their_name(connect):
     assert {outcome(*holder) for holder in holders} == {"PF412"}
 
 
-@pytest.mark.parametrize("release", ["b73de67", "4b18279", "1e0699e"])
+# The file of 54ec172 fails in a database that has marks.
+@pytest.mark.parametrize("release", [release for release in releases_with("postgres.sql") if release != "54ec172"])
 def test_migration_of_a_release_weakens_nothing(connect, release):
     admin = set_up(connect)
     admin.execute(f"{released('postgres.sql', release)}; SELECT palisade_protect('orders', '{CLUSTER}', '{LOCK}')")

@@ -11,13 +11,6 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed test may panic")]
 
-// Without this flag, tokio's random number generator can't be seeded, so two runs with the same seed would differ.
-#[cfg(not(tokio_unstable))]
-compile_error!(
-    "this test needs `--cfg tokio_unstable`, which .cargo/config.toml sets. A RUSTFLAGS variable replaces that \
-     setting: unset it, or add the flag to it, as in RUSTFLAGS=\"--cfg tokio_unstable\""
-);
-
 use std::collections::BTreeMap;
 use std::fmt;
 use std::process::Command;
@@ -104,7 +97,7 @@ fn check(scenario: Scenario) {
     let (seed, report) = (scenario.seed, simulate(scenario));
     println!("\n{}", report.timeline.join("\n"));
     assert!(report.violations.is_empty(), "{}", report.violations.join("\n"));
-    if CAN_FREEZE_CLOCK && seed.is_multiple_of(REPLAY_EVERY) {
+    if CAN_FREEZE_CLOCK && cfg!(tokio_unstable) && seed.is_multiple_of(REPLAY_EVERY) {
         assert_eq!(report, simulate(scenario), "the same seed must give the same history");
     }
     let Report { trace, entries, calls, counts, .. } = report;
@@ -163,6 +156,14 @@ fn seeds(finds: &[u64]) -> Vec<u64> {
         first.into_iter().flat_map(|first| (first..first + COMMIT_SEEDS).chain(finds.iter().copied()));
     let start = number_from_env("PALISADE_SIM_FIRST").unwrap_or(0);
     (start..start + number_from_env("PALISADE_SIM_SEEDS").unwrap_or(SEEDS)).chain(of_commit).collect()
+}
+
+/// `.cargo/config.toml` sets `--cfg tokio_unstable`, but a `RUSTFLAGS` variable replaces that setting. Then tokio's scheduler
+/// can't be seeded, and the tests skip their replays, both here and in `crates/raft`. `.ci/run` must not skip them.
+#[test]
+fn ci_replays_seeds() {
+    let is_required = std::env::var_os("PALISADE_REQUIRE_REPLAY").is_some();
+    assert!(cfg!(tokio_unstable) || !is_required, "unset RUSTFLAGS, or add `--cfg tokio_unstable` to it");
 }
 
 #[test]

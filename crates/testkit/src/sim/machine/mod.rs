@@ -17,7 +17,7 @@ use std::error::Error;
 use std::pin::Pin;
 use std::time::Duration;
 
-use tokio::runtime::{Builder, RngSeed, Runtime};
+use tokio::runtime::{Builder, Runtime};
 use tokio::time::{Instant, advance, sleep_until};
 
 use self::clock::Timebase;
@@ -86,8 +86,10 @@ impl Sim {
     ) {
         let mut builder = Builder::new_current_thread();
         builder.enable_time().start_paused(true);
-        let runtime = builder.rng_seed(RngSeed::from_bytes(&self.dice.next().to_le_bytes())).build();
-        let runtime = runtime.expect("a runtime without I/O can be built");
+        // Without this flag, tokio's scheduler can't be seeded. The run is still valid, but can't be replayed.
+        #[cfg(tokio_unstable)]
+        builder.rng_seed(tokio::runtime::RngSeed::from_bytes(&self.dice.next().to_le_bytes()));
+        let runtime = builder.build().expect("a runtime without I/O can be built");
         let timebase =
             Timebase { started: self.elapsed, origin: runtime.block_on(async { Instant::now() }), speed };
         self.network.power_on(name);

@@ -116,7 +116,7 @@ def once_records_nothing_after_a_loss(test):
 @scenario
 def once_records_a_finished_job_after_an_outage(test):
     """The outage is longer than the local lease, but a cluster that restarts keeps the hold."""
-    test.use(Cluster())
+    test.use(Cluster(has_fast_timers=True))
     actor = test.actor(ttl=6)
     job = start_job(actor, test.name, "key")
     with test.cluster.killed(0, 1, 2):
@@ -129,7 +129,7 @@ def once_records_a_finished_job_after_an_outage(test):
 @scenario
 def once_with_a_timeout_waits_for_a_cluster_that_is_down(test):
     """A scheduler doesn't repeat a tick, so a call that gave up would cost the run."""
-    test.use(Cluster())
+    test.use(Cluster(has_fast_timers=True))
     actor = test.actor()
     with test.cluster.killed(0, 1, 2):
         job = actor.once(test.name, "key", timeout_ms=3_600_000)

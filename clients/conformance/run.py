@@ -56,7 +56,7 @@ def main():
     if not chosen:
         parser.error("no scenario has such a name")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    with Cluster() as cluster:
+    with Cluster(has_fast_timers=True) as cluster:
         reports = [report for scenario in chosen if (report := run_scenario(scenario, cluster, arguments.actor))]
     # The end of the output must be enough to understand a failure.
     print(*reports, f"{len(chosen) - len(reports)} passed, {len(reports)} failed", sep="\n")

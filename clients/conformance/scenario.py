@@ -43,7 +43,7 @@ class Test(contextlib.ExitStack):
 
     def use_relay(self):
         """Starts a cluster behind a relay. Returns the relay and a context that leads through it."""
-        cluster = Cluster()
+        cluster = Cluster(has_fast_timers=True)
         relay = Relay(cluster.endpoints)
         for options, endpoint in zip(cluster.options, relay.endpoints):
             options += ["--advertise", endpoint]

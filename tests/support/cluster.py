@@ -32,6 +32,9 @@ IS_FULL_SCALE = bool(os.environ.get("PALISADE_FULL_SCALE"))
 # The size of a cluster for tests in which no node fails. The heartbeats of three debug builds need a tenth of a core.
 FEW_NODES = 3 if IS_FULL_SCALE else 1
 
+# With the production timers, a node that gets no CPU time for half a second starts an election. These tolerate 2.5 s.
+SLOW_TIMERS = ["--heartbeat=200ms", "--election-min=1s", "--election-max=1500ms"]
+
 _reservations = []
 
 
@@ -96,9 +99,10 @@ class Cluster:
     `self.programs[node]` is the program that a node starts with, and commands use that of the first node.
     `self.launcher` is a command that runs each node. `self.advertised` can list relays in front of the peer ports.
     `authority` is the file with the authority of your own certificates, if the nodes have `--tls`.
+    Nodes with peers get slow election timers. For a test of failovers, or with timers in `options`, set `has_fast_timers`.
     """
 
-    def __init__(self, *options, authority=None, is_on_disk=False, size=3):
+    def __init__(self, *options, authority=None, is_on_disk=False, size=3, has_fast_timers=False):
         if not PROGRAM.is_file():
             raise RuntimeError(f"there is no {PROGRAM}; run `cargo build`, or set PALISADE_BIN")
         self._temporary = tempfile.TemporaryDirectory(prefix="palisade-")
@@ -108,7 +112,8 @@ class Cluster:
         self._processes, self._frozen, self._numbers = {}, set(), itertools.count()
         self._nodes = range(size)
         self._idle_connections = collections.defaultdict(list)
-        self.options = [list(options) for _ in self._nodes]
+        timers = [] if has_fast_timers or size == 1 else SLOW_TIMERS
+        self.options = [[*timers, *options] for _ in self._nodes]
         self.programs = [PROGRAM for _ in self._nodes]
         self.launcher = []
         self.folder, self.data = Path(self._temporary.name), Path(self._data.name)

@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use palisade_client::Context;
 use palisade_host::Host;
 use palisade_host::tls::{ClientTls, NODE_NAME};
-use palisade_server::ClusterKey;
+use palisade_server::{ClusterKey, Timing};
 use parking_lot::Mutex;
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -29,6 +29,8 @@ pub struct ProcessCluster {
     number: u32,
     binary: PathBuf,
     extra_arguments: Vec<String>,
+    /// The timers of Raft. With `None`, the nodes use their defaults, or the flags in `extra_arguments`.
+    timing: Option<Timing>,
     /// False if the nodes run with `--insecure`.
     is_secure: bool,
     /// The credentials of root for each content of the key file. Tests ask for them in loops, and deriving them is slow.
@@ -45,6 +47,8 @@ pub struct ProcessNode {
     /// Address for other nodes.
     pub peer_address: String,
     process: Process,
+    /// True from SIGSTOP until SIGCONT or the next start.
+    is_paused: AtomicBool,
     /// A command that runs the node, for example `strace` with its options.
     wrapper: Vec<String>,
 }
@@ -59,6 +63,7 @@ impl ProcessCluster {
             number: CLUSTERS.fetch_add(1, Ordering::Relaxed),
             binary: binary.to_owned(),
             extra_arguments: Vec::new(),
+            timing: None,
             is_secure: true,
             credentials: Mutex::default(),
             directory: tempfile::tempdir()?,
@@ -75,7 +80,14 @@ impl ProcessCluster {
         let name = format!("n{}", self.nodes.len() + 1);
         let (client_address, peer_address) = addresses(self.number, self.nodes.len() + 1)?;
         let process = Process::new(self.directory.path().join(format!("{name}.log")));
-        self.nodes.push(ProcessNode { name, client_address, peer_address, process, wrapper: Vec::new() });
+        self.nodes.push(ProcessNode {
+            name,
+            client_address,
+            peer_address,
+            process,
+            is_paused: AtomicBool::new(false),
+            wrapper: Vec::new(),
+        });
         Ok(self.nodes.len() - 1)
     }
 
@@ -144,6 +156,17 @@ impl ProcessCluster {
         self
     }
 
+    /// Sets the timers of all nodes. They apply from the next start on.
+    pub fn with_timing(mut self, timing: Timing) -> Self {
+        self.timing = Some(timing);
+        self
+    }
+
+    /// Returns the timers that [`ProcessCluster::with_timing`] has set, or the production timers.
+    pub fn timing(&self) -> Timing {
+        self.timing.unwrap_or_default()
+    }
+
     /// Puts `wrapper`, for example `strace` with its options, before the command line of the node. Applies from its
     /// next start on.
     pub fn wrap(&mut self, node: usize, wrapper: Vec<String>) {
@@ -169,7 +192,11 @@ impl ProcessCluster {
         };
         command.push(format!("--key={}", self.key_file().display()));
         command.extend((!self.is_secure).then(|| "--insecure".to_owned()));
+        command.extend(self.timing.into_iter().flat_map(timing_flags));
         let this = &mut self.nodes[node];
+        if this.process.pid().is_none() {
+            *this.is_paused.get_mut() = false;
+        }
         this.process.start(&[&this.wrapper[..], &command, &self.extra_arguments].concat())
     }
 
@@ -216,7 +243,16 @@ impl ProcessCluster {
     }
 
     pub fn signal(&self, node: usize, signal: Signal) {
-        self.nodes[node].process.signal(signal);
+        let node = &self.nodes[node];
+        if signal == Signal::STOP || signal == Signal::CONT {
+            node.is_paused.store(signal == Signal::STOP, Ordering::Relaxed);
+        }
+        node.process.signal(signal);
+    }
+
+    /// Returns whether the test has paused this node, so that it can't respond.
+    pub fn is_paused(&self, node: usize) -> bool {
+        self.nodes[node].is_paused.load(Ordering::Relaxed)
     }
 
     /// Pauses the process, like a suspended machine.
@@ -254,6 +290,14 @@ impl Drop for ProcessCluster {
             }
         }
     }
+}
+
+fn timing_flags(timing: Timing) -> [String; 3] {
+    [
+        format!("--heartbeat={}ms", timing.heartbeat.as_millis()),
+        format!("--election-min={}ms", timing.election_min.as_millis()),
+        format!("--election-max={}ms", timing.election_max.as_millis()),
+    ]
 }
 
 /// Returns the client and the peer address of a node. Other clusters use other addresses, even in other processes.

@@ -7,7 +7,7 @@
 use std::time::{Duration, Instant};
 
 use palisade_client::Client;
-use palisade_testkit::live::{Live, eventually, holder, name};
+use palisade_testkit::live::{Live, assert_in_time, eventually, holder, name};
 
 use super::wrapper::{WRAPPERS, Wrapper, run_lock, run_wrapper};
 use palisade_proto::v1;
@@ -89,7 +89,7 @@ async fn wait_also_limits_the_time_without_a_leader() {
     }
     let started = Instant::now();
     // The code is 124 only if the lock was unavailable. Here, `palisade lock` could not even open a session.
-    assert_eq!(run_lock(&live, &["jobs", "--wait", "2s", "--", "true"]).await, Some(125));
-    // If --wait didn't apply here, the client would repeat its request for 10 s, and need as long again to close the session.
-    assert!(started.elapsed() < Duration::from_secs(9), "{:?}", started.elapsed());
+    assert_eq!(run_lock(&live, &["jobs", "--timeout", "1h", "--wait", "2s", "--", "true"]).await, Some(125));
+    // If --wait didn't apply here, the client would repeat its request for an hour, and need as long again to close the session.
+    assert_in_time("giving up", started.elapsed(), Duration::from_secs(9));
 }

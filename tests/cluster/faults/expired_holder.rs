@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 
 use palisade_client::AcquireError;
 use palisade_proto::v1::request::Op;
-use palisade_testkit::live::{Live, TRY, acquire, eventually, hold, holder, name, open_session, soon};
+use palisade_testkit::live::{
+    Live, TRY, acquire, assert_in_time, eventually, hold, holder, name, open_session, soon,
+};
 
 /// The lock-delay of the killed holder. The leader must be killed before it has passed.
 const LOCK_DELAY: Duration = Duration::from_secs(4);
@@ -56,7 +58,8 @@ async fn a_leader_change_does_not_shorten_the_lock_delay() {
     });
     let (leader, term) = live.leader_and_term().await;
     live.cluster.kill(leader);
-    assert!(last_held.elapsed() < LOCK_DELAY, "the leader must be killed during the lock-delay");
+    // If the lock-delay has passed before the kill, the checks below still hold, but prove less.
+    assert_in_time("killing the leader during the lock-delay", last_held.elapsed(), LOCK_DELAY);
     live.leader_after(term).await;
     // The waiter can get the lock at any time from now on.
     let view = client.get_lock(&lock).await.unwrap();

@@ -6,13 +6,12 @@ use std::time::{Duration, Instant};
 use palisade_proto::v1;
 use palisade_proto::v1::lock_service_client::LockServiceClient;
 use palisade_proto::v1::request::Op;
+use palisade_server::Timing;
 use palisade_testkit::live::{
-    Caller, Live, Received, TRY, acknowledges, acquire, error_name, eventually, insist, open_session, soon,
-    status_name,
+    Caller, Live, Received, TRY, WAIT_TIMEOUT, acknowledges, acquire, assert_in_time, error_name, eventually,
+    insist, open_session, soon, status_name,
 };
 
-/// How long the test sends keepalives to the isolated leader. This is several election timeouts.
-const ISOLATED: Duration = Duration::from_secs(3);
 /// A request must fail within this time: an election timeout, plus slack for a busy machine.
 const FAILS_WITHIN: Duration = Duration::from_secs(3);
 
@@ -32,8 +31,11 @@ async fn an_isolated_leader_acknowledges_nothing() {
     let isolated_at = Instant::now();
     let tag = raw.send_op(session.id, Op::Acquire(acquire(1, "orders", TRY))).await;
     let mut number = 1;
-    let mut answered = false;
-    while isolated_at.elapsed() < ISOLATED {
+    let mut failed_after = None;
+    // Keep sending keepalives until well after the leader has noticed its isolation.
+    let isolated = live.cluster.timing().election_timeout() + Duration::from_millis(2_400);
+    while failed_after.is_none() || isolated_at.elapsed() < isolated {
+        assert!(isolated_at.elapsed() < WAIT_TIMEOUT, "the request got no response");
         number += 1;
         raw.send_renew(number, &[session.id]).await;
         while let Some(received) = raw.next(Duration::from_millis(50)).await {
@@ -42,16 +44,17 @@ async fn an_isolated_leader_acknowledges_nothing() {
                 Received::Response(response) if response.tag == tag => {
                     let name = error_name(&response);
                     assert!(["OUTCOME_UNKNOWN", "NO_QUORUM"].contains(&name), "{response:?}");
-                    assert!(isolated_at.elapsed() < FAILS_WITHIN, "failed after {:?}", isolated_at.elapsed());
-                    answered = true;
+                    failed_after.get_or_insert(isolated_at.elapsed());
                 }
                 // The node has given up its leadership, so the client must repeat the request.
-                Received::Leader(_) => answered = true,
+                Received::Leader(_) => {
+                    failed_after.get_or_insert(isolated_at.elapsed());
+                }
                 Received::Response(_) | Received::Event(_) => {}
             }
         }
     }
-    assert!(answered, "the request got no response");
+    assert_in_time("the failure of the request", failed_after.unwrap(), FAILS_WITHIN);
 
     // New requests fail immediately, and load balancers see that the node is not ready.
     let began = Instant::now();
@@ -59,7 +62,7 @@ async fn an_isolated_leader_acknowledges_nothing() {
     let request = v1::GetLockRequest { lock: "orders".into() };
     let refused = soon("the call fails", service.get_lock(request)).await;
     assert_eq!(refused.unwrap_err().code(), tonic::Code::Unavailable);
-    assert!(began.elapsed() < FAILS_WITHIN, "failed after {:?}", began.elapsed());
+    assert_in_time("the failure of a new call", began.elapsed(), FAILS_WITHIN);
     assert_eq!(live.http(leader).get("/readyz").await.unwrap().status, 503);
     assert_eq!(live.http(leader).get("/livez").await.unwrap().status, 200);
 
@@ -91,7 +94,8 @@ async fn an_isolated_leader_acknowledges_nothing() {
 /// Only a log entry ends a wait, and an isolated leader commits none.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_limited_wait_ends_at_an_isolated_leader() {
-    let live = Live::start(3).await;
+    // With slow timers, the node would wait almost as long for that entry as this test waits for the node.
+    let live = Live::prepare_with_timing(3, Timing::default()).started().await;
     let (leader, followers) = (live.leader().await, live.followers().await);
     let holder = open_session(live.channel(leader), Duration::from_secs(60), "holder").await;
     Caller::new(live.channel(leader), &holder).acquire(acquire(1, "orders", TRY)).await.unwrap();

@@ -1,8 +1,6 @@
 //! Kills the leader ten times under load. No acknowledged grant or release may be lost.
 
-use std::time::Duration;
-
-use palisade_testkit::live::Live;
+use palisade_testkit::live::{Live, WAIT_TIMEOUT};
 
 use super::load::Load;
 
@@ -30,7 +28,7 @@ async fn a_leader_that_gets_sigterm_transfers_its_leadership() {
     let mut live = Live::start(3).await;
     let load = Load::start(&live, 3, 1).await;
     let (leader, term) = live.leader_and_term().await;
-    assert_eq!(live.cluster.terminate(leader, Duration::from_secs(10)), Some(0));
+    assert_eq!(live.cluster.terminate(leader, WAIT_TIMEOUT), Some(0));
     assert_ne!(live.leader_after(term).await, leader);
     load.wait_for_progress().await;
     load.check().await;

@@ -4,12 +4,14 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
-use palisade_testkit::live::{Caller, Job, Live, RawSession, Script, TRY, acquire, new_key, status_name};
+use palisade_testkit::live::{
+    Caller, Job, Live, RawSession, Script, TRY, acquire, assert_in_time, new_key, status_name,
+};
 use serde_json::json;
 
 /// Starts `palisade lock` with a lease that outlives the test.
 fn lock(live: &Live, script: &str) -> Job {
-    Job::spawn(live.palisade(), &["lock", "x", "--ttl", "60s", "--", "sh", "-c", script])
+    Job::spawn(live.palisade(), &["lock", "x", "--ttl", "1h", "--", "sh", "-c", script])
 }
 
 /// Returns the token that the command has printed.
@@ -35,8 +37,8 @@ async fn losing_all_data_stops_holders_and_raises_tokens() {
     let ready = Instant::now();
     // The new cluster doesn't know the session. So the client learns immediately that its lock is lost.
     let (code, _) = holder.end().await;
-    // This takes less than a second on an idle machine. If the client waited for the end of its lease, it would take a minute.
-    assert!(ready.elapsed() < Duration::from_secs(15), "the command ran on for {:?}", ready.elapsed());
+    // This takes less than a second on an idle machine. If the client waited for the end of its lease, it would take an hour.
+    assert_in_time("stopping the command", ready.elapsed(), Duration::from_secs(15));
     // This exit code means that the lock was lost.
     assert_eq!(code, Some(123));
     // HTTP calls identify a session by its key. The new cluster must answer the old key like a key that was never used.

@@ -1,12 +1,10 @@
 //! Tests how fast a client that is connected to the leader continues with the next leader. The old one is paused with SIGSTOP
 //! ("stopped"), killed, or shut down with SIGTERM.
-//!
-//! The time limits are far longer than the normal times, because other tests run at the same time.
 
 use std::time::{Duration, Instant};
 
 use palisade_client::Session;
-use palisade_testkit::live::{Live, eventually, hold, name, soon};
+use palisade_testkit::live::{Live, assert_in_time, eventually, hold, name, soon};
 use rustix::process::Signal;
 
 /// With this TTL, the client sends a keepalive only every 20 s, and it probes its connection after 10 s. Both come too late for
@@ -36,7 +34,7 @@ async fn a_client_leaves_a_stopped_leader_before_its_lease_ends() {
         time_to_acquire(&session).await;
         live.pause(leader).await;
         let took = time_to_acquire(&session).await;
-        assert!(took < FAILOVER_MAX, "acquiring the lock took {took:?}");
+        assert_in_time("acquiring the lock", took, FAILOVER_MAX);
         assert_ne!(live.leader_after(term).await, leader);
         live.cluster.wake(leader);
         live.ready().await;
@@ -62,7 +60,7 @@ async fn a_waiter_at_a_stopped_leader_gets_the_next_grant() {
     guard.release().await.unwrap();
     let released = Instant::now();
     soon("the waiter gets the lock", waiting).await.unwrap().unwrap().release().await.unwrap();
-    assert!(released.elapsed() < FAILOVER_MAX, "the lock was idle for {:?}", released.elapsed());
+    assert_in_time("the next grant", released.elapsed(), FAILOVER_MAX);
 }
 
 /// If a leader is only silent, the followers wait until Raft's leader lease has ended. If it was killed, they don't.
@@ -76,7 +74,7 @@ async fn a_killed_leader_is_replaced_before_its_raft_lease_ends() {
         time_to_acquire(&session).await;
         live.cluster.kill(leader);
         let took = time_to_acquire(&session).await;
-        assert!(took < FAILOVER_MAX, "acquiring the lock took {took:?}");
+        assert_in_time("acquiring the lock", took, FAILOVER_MAX);
         let next = live.leader_after(term).await;
         // The followers notice that the leader's port is closed. So they don't wait for the election timeout.
         let reason = format!("the leader's process has ended; starting an election term={term}");
@@ -98,12 +96,15 @@ async fn a_leader_that_shuts_down_hands_over_within_1_s() {
     for _ in 0..ROUNDS {
         let (leader, term) = live.leader_and_term().await;
         time_to_acquire(&session).await;
+        let logged = live.cluster.log(leader).len();
         live.cluster.signal(leader, Signal::TERM);
         let mut longest = Duration::ZERO;
         while live.cluster.ended(leader).is_none() {
             longest = longest.max(time_to_acquire(&session).await);
         }
-        assert!(longest < TRANSFER_MAX, "acquiring the lock took {longest:?}");
+        assert_in_time("acquiring the lock", longest, TRANSFER_MAX);
+        let log = live.cluster.log(leader);
+        assert!(log[logged..].contains("transferred the leadership"), "{log}");
         assert_ne!(live.leader_after(term).await, leader);
         live.cluster.start_node(leader).unwrap();
         live.ready().await;

@@ -18,7 +18,7 @@ use palisade_raft::{Engine, FlushMeter, Identity, Observer, OpenError, Replica};
 use palisade_server::{
     Failure, InitialMember, KeySource, Node, NodeStorage, ServerConfig, Storage, keep_running,
 };
-use palisade_testkit::live::{Live, WAIT_TIMEOUT, eventually};
+use palisade_testkit::live::{Live, WAIT_TIMEOUT, assert_in_time, eventually};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
@@ -121,6 +121,7 @@ fn config(live: &Live) -> ServerConfig {
     let name = NodeName::new(&in_process.name).unwrap();
     let mut config = ServerConfig::new(name, ClusterName::new("test").unwrap(), members.collect());
     config.key = Some(KeySource::File(live.cluster.key_file()));
+    config.timing = live.cluster.timing();
     config.listen = in_process.client_address.clone();
     config.peer_listen = in_process.peer_address.clone();
     config.storage = Storage::Disk { directory: live.cluster.data_directory(IN_PROCESS), engine: None };
@@ -136,7 +137,7 @@ async fn wait_for_restart(live: &Live) {
         (own.log_restarts == 1 && status.serving).then_some(())
     })
     .await;
-    assert!(began.elapsed() < BACK_WITHIN, "{:?}", began.elapsed());
+    assert_in_time("the restart", began.elapsed(), BACK_WITHIN);
 }
 
 /// Starts child processes all the time, to make the restart harder. From its fork until its `exec`, a child shares the open

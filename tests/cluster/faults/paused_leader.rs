@@ -7,12 +7,11 @@ use std::time::{Duration, Instant};
 
 use palisade_proto::v1::request::Op;
 use palisade_testkit::live::{
-    Live, Received, TRY, WAIT_TIMEOUT, acknowledges, acquire, error_name, eventually, hold, holder,
-    open_session,
+    Live, Received, TRY, WAIT_TIMEOUT, acknowledges, acquire, error_name, hold, holder, open_session,
 };
 
-/// The TTL of the session that looks expired to the old leader.
-const SHORT_TTL: Duration = Duration::from_secs(4);
+/// The TTL of the session that looks expired to the old leader. It must outlast a failover with slow timers.
+const SHORT_TTL: Duration = Duration::from_secs(10);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_suspended_leader_neither_renews_nor_expires() {
@@ -36,7 +35,7 @@ async fn a_suspended_leader_neither_renews_nor_expires() {
     let next = live.leader_after(term).await;
     assert_ne!(next, leader);
     session.renew_now().await.unwrap();
-    eventually("twice the TTL has passed", async || (paused.elapsed() > SHORT_TTL * 2).then_some(())).await;
+    tokio::time::sleep_until((paused + SHORT_TTL * 2).into()).await;
 
     live.cluster.wake(leader);
     loop {

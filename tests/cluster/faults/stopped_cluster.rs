@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use palisade_testkit::live::{Live, eventually, hold, holder};
+use palisade_testkit::live::{Live, WAIT_TIMEOUT, eventually, hold, holder};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sessions_and_locks_survive_a_restart_of_all_nodes() {
@@ -19,7 +19,7 @@ async fn sessions_and_locks_survive_a_restart_of_all_nodes() {
     .await;
 
     for node in 0..3 {
-        assert_eq!(live.cluster.terminate(node, Duration::from_secs(10)), Some(0), "node {node}");
+        assert_eq!(live.cluster.terminate(node, WAIT_TIMEOUT), Some(0), "node {node}");
     }
     live.cluster.start_all().unwrap();
     live.ready().await;

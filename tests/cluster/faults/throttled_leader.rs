@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use palisade_server::Timing;
 use palisade_testkit::live::{Live, WAIT_TIMEOUT};
 
 /// How long the leader runs between two pauses.
@@ -12,9 +13,10 @@ const PAUSE_TIME: Duration = Duration::from_millis(200);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_throttled_leader_transfers_the_leadership() {
-    // These are the longest allowed election timeouts, so the followers tolerate the pauses. A leader hands over only
-    // to a node that responds evenly, so other tests must not delay the followers.
-    let live = Live::start_undisturbed(3, &["--election-min", "320ms", "--election-max", "333ms"]).await;
+    // With these election timeouts, the followers just tolerate the pauses.
+    let (election_min, election_max) = (Duration::from_millis(320), Duration::from_millis(333));
+    let timing = Timing { election_min, election_max, ..Timing::default() };
+    let live = Live::prepare_with_timing(3, timing).started().await;
     let deadline = Instant::now() + 2 * WAIT_TIMEOUT;
     let (mut leader, mut term) = live.leader_and_term().await;
     while !live.cluster.log(leader).contains("transferring the leadership") {

@@ -12,7 +12,7 @@ use palisade_fence::fence::{Fence, Scope};
 use palisade_fence::keys::KeySet;
 use palisade_fence::trusted::TrustedToken;
 use palisade_fence::verifier::Verifier;
-use palisade_testkit::live::{Live, WAIT, acquire, eventually, name, open_session, soon};
+use palisade_testkit::live::{Live, WAIT, acquire, assert_in_time, eventually, name, open_session, soon};
 use tempfile::TempDir;
 use tokio::sync::watch;
 
@@ -20,8 +20,10 @@ use super::prefix;
 
 /// The TTL of the holder's session.
 const TTL: Duration = Duration::from_secs(2);
-/// A lock-delay that is long enough to notice whether a confirmation ends it early.
-const LONG_DELAY: Duration = Duration::from_secs(15);
+/// A lock-delay that outlasts the test's wait for the lock, unless a confirmation ends it early.
+const LONG_DELAY: Duration = Duration::from_secs(60);
+/// The limit from the last contact with the old holder until the next grant.
+const GRANTED_WITHIN: Duration = Duration::from_secs(17);
 const LOCK: &str = "ahead/orders";
 
 /// A resource that stores its high-water marks in a file.
@@ -92,7 +94,7 @@ async fn a_confirmed_floor_ends_the_lock_delay_early() {
     let _early_fencing = start_early_fencing(&database, &client, &floor_watch);
     let (stale, crashed) = acquire_and_crash(&live, live.leader().await, LONG_DELAY).await;
     let took = granted_after(&client, crashed).await;
-    assert!(took < TTL + LONG_DELAY, "granted {took:?} after the last contact with the old holder");
+    assert_in_time("the next grant", took, GRANTED_WITHIN);
     assert!(database.rejects(stale), "the resource must reject the old token before the grant");
     client.close().await;
 }
@@ -141,7 +143,7 @@ async fn confirmation_works_after_restart_and_leader_change() {
     assert!(database.rejects(stale), "the stored floor must still apply");
     let _early_fencing = start_early_fencing(&database, &client, &floor_watch);
     let took = granted_after(&client, crashed).await;
-    assert!(took < TTL + LONG_DELAY, "granted {took:?} after the last contact with the old holder");
+    assert_in_time("the next grant", took, GRANTED_WITHIN);
     // A late or repeated confirmation has no effect.
     let resource = ResourceName::new("orders-db").unwrap();
     for _ in 0..2 {

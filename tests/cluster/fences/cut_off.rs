@@ -1,6 +1,8 @@
 //! Tests a resource that watches floors at a node that loses its majority. The resource must keep rejecting the tokens that
 //! were already stale.
 
+use std::time::Duration;
+
 use palisade_client::WatchedFloor;
 use palisade_core::ids::{ClusterId, Slot};
 use palisade_fence::adapters::memory::MemoryResource;
@@ -18,7 +20,7 @@ async fn a_node_without_majority_keeps_rejecting_old_tokens() {
     let client = live.client_of(node);
     let floor_watch = client.watch_floors(&prefix(""));
     let (holder_client, mut raw) = (live.client(TTL), live.raw(other).await);
-    let stale = hold_and_forget(&live, &mut raw, other, "cut/off").await;
+    let stale = hold_and_forget(&live, &mut raw, other, "cut/off", Duration::ZERO).await;
     let session = holder_client.open_session().await.unwrap();
     let held = hold(&session, "cut/held").await;
     let orders = Orders::new("cut/off", floor_watch.clone());

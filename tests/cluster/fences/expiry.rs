@@ -6,11 +6,13 @@ use palisade_client::WatchedFloor;
 use palisade_client::watch::{Filter, From, WatchUpdate};
 use palisade_core::ids::Slot;
 use palisade_proto::v1::{self, lock_event::Kind};
-use palisade_testkit::live::{Live, WAIT_TIMEOUT, name, soon};
+use palisade_testkit::live::{Live, WAIT_TIMEOUT, assert_in_time, name, soon};
 
 use super::{Orders, hold_and_forget, prefix};
 
-/// The floor must rise when the lease expires, and not only when the default lock-delay of 15 s ends.
+/// The floor must rise when the lease expires, and not only when this lock-delay ends. It is longer than the writers keep trying.
+const LOCK_DELAY: Duration = Duration::from_secs(60);
+/// The limit from the expiry of a lease until the first rejected write.
 const REJECTED_WITHIN: Duration = Duration::from_secs(7);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -26,7 +28,7 @@ async fn an_expired_holder_is_rejected_before_the_next_grant() {
     let mut holders = Vec::new();
     for at in 0..5 {
         let lock = format!("feed/{at}");
-        let token = hold_and_forget(&live, &mut raw, other, &lock).await;
+        let token = hold_and_forget(&live, &mut raw, other, &lock, LOCK_DELAY).await;
         soon("the watch has the grant", floor_watch.reached(token)).await.unwrap();
         assert_eq!(floor_watch.floor(&name("elsewhere"), Slot(0)), WatchedFloor::Unknown);
         let orders = Orders::new(&lock, floor_watch.clone());
@@ -69,7 +71,7 @@ async fn an_expired_holder_is_rejected_before_the_next_grant() {
         let (lock, rejected_at) = tokio::task::spawn_blocking(|| writer.join().unwrap()).await.unwrap();
         let (_, seen) = expired.iter().find(|(ended, _)| *ended == lock).unwrap();
         let took = rejected_at.saturating_duration_since(*seen);
-        assert!(took <= REJECTED_WITHIN, "{lock} was rejected {took:?} after its expiry was seen");
+        assert_in_time(&format!("the rejection under {lock}"), took, REJECTED_WITHIN);
     }
     client.close().await;
 }

@@ -69,9 +69,11 @@ impl Orders {
     }
 }
 
-/// Acquires a lock without lock-delay, in a session that gets no keepalives. Returns the token.
-async fn hold_and_forget(live: &Live, raw: &mut Raw, node: usize, lock: &str) -> u64 {
+/// Acquires a lock with this lock-delay, in a session that gets no keepalives. Returns the token.
+async fn hold_and_forget(live: &Live, raw: &mut Raw, node: usize, lock: &str, lock_delay: Duration) -> u64 {
     let session = open_session(live.channel(node), TTL, "forgotten").await;
     raw.bind(&session).await;
-    raw.granted(session.id, acquire(1, lock, WAIT)).await.parts[0].token
+    let mut request = acquire(1, lock, WAIT);
+    request.locks[0].lock_delay_ms = Some(u64::try_from(lock_delay.as_millis()).unwrap());
+    raw.granted(session.id, request).await.parts[0].token
 }

@@ -28,7 +28,7 @@ class Nodes(Cluster):
     """Keeps its files in `folder`. Threads can act on different nodes at the same time."""
 
     def __init__(self, folder, engine):
-        super().__init__(*OPTIONS, "--storage", engine)
+        super().__init__(*OPTIONS, "--storage", engine, has_fast_timers=True)
         self.engine, self._may_stop = engine, set()
         self.folder, self.key, self.context = folder, folder / "cluster.key", folder / "root.json"
         self.groups, self.disks = [network.new_group() for _ in NODES], []

@@ -122,7 +122,7 @@ class ConsoleTest(unittest.TestCase):
     def setUpClass(cls):
         for interruption in (signal.SIGINT, signal.SIGTERM):
             signal.signal(interruption, stop_all_processes)
-        cls.cluster = cls.enterClassContext(Cluster(*cls.node_options))
+        cls.cluster = cls.enterClassContext(Cluster(*cls.node_options, has_fast_timers=True))
         cls.clusters.append(cls.cluster)
         cls.browser = cls.enterClassContext(chromium(trust_authority(cls.cluster)))
 

@@ -8,7 +8,7 @@ from cluster import Cluster, wait_until
 
 @pytest.fixture(scope="session")
 def cluster():
-    with Cluster() as cluster:
+    with Cluster(has_fast_timers=True) as cluster:
         cluster.run("admin", "delay-rule", "kube/", "--max", "2s")
         yield cluster
 

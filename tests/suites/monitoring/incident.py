@@ -253,7 +253,7 @@ def main():
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     files.each_alert_has_advice_and_a_rule_test()
     files.compose_profile_fits_the_files()
-    with Cluster() as cluster, Monitor(cluster) as monitor:
+    with Cluster(has_fast_timers=True) as cluster, Monitor(cluster) as monitor:
         try:
             monitor.start()
             job_is_overdue(cluster, monitor)

@@ -44,7 +44,7 @@ def wait_for_tick(tick):
 
 def run_schedulers():
     """Returns the ticks during which all schedulers were running."""
-    with Cluster() as cluster, contextlib.ExitStack() as stack:
+    with Cluster(has_fast_timers=True) as cluster, contextlib.ExitStack() as stack:
         for name, command in (SCHEDULERS | EXAMPLES).items():
             start(stack, cluster, name, command)
         wait_for_tick(1)

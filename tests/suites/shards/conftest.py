@@ -39,7 +39,7 @@ def pytest_pyfunc_call(pyfuncitem):
 
 @pytest.fixture(scope="session")
 def cluster():
-    with Cluster() as cluster:
+    with Cluster(has_fast_timers=True) as cluster:
         yield cluster
 
 

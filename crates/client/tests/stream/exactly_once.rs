@@ -5,8 +5,6 @@
 //! On each new stream and after each leader change, the client *binds* its sessions: it sends their secret keys, and the
 //! response lists what each session holds and waits for. The tests announce a leader change with `send_leader(leader(2, ..))`.
 
-use std::time::Duration;
-
 use palisade_client::{AcquireError, LostReason, ReleaseError, SessionState};
 use palisade_core::reply::EndReason;
 use palisade_proto::v1::cancel_response::State;
@@ -15,7 +13,8 @@ use palisade_proto::v1::response::Result as ResponseBody;
 use palisade_proto::v1::{self, CloseSessionResponse};
 
 use crate::fake::{
-    Setup, acquire, cancel, cancelled, finished, granted, leader, orders, release, released, within_timeout,
+    Setup, acquire, cancel, cancelled, finished, granted, leader, orders, release, released, timed_out,
+    within_timeout,
 };
 
 #[tokio::test]
@@ -229,14 +228,10 @@ async fn a_late_release_returns_the_current_holder() {
 
 #[tokio::test]
 async fn a_request_that_times_out_is_cancelled() {
-    let mut setup = Setup::with(|mut config| {
-        config.request_timeout = Duration::from_millis(300);
-        config
-    })
-    .await;
+    let mut setup = Setup::start().await;
     let acquiring = tokio::spawn(setup.session.lock(orders()).acquire());
     let number = acquire(&setup.stream.next_request().await).number;
-    let outcome = finished(acquiring).await;
+    let outcome = timed_out(acquiring).await;
     assert!(matches!(outcome, Err(AcquireError::Unavailable { .. })), "{outcome:?}");
     assert_eq!(cancel(&setup.stream.next_request().await), number);
 }

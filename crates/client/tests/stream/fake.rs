@@ -365,3 +365,13 @@ pub(crate) async fn within_timeout<T>(future: impl Future<Output = T>) -> T {
 pub(crate) async fn finished<T>(task: JoinHandle<T>) -> T {
     within_timeout(task).await.expect("the task does not panic")
 }
+
+/// Like [`finished`], for a call that gets no response. It moves tokio's clock past the client's default request timeout. A
+/// shorter timeout would also apply to the setup of the test, which can be slow on a busy machine.
+pub(crate) async fn timed_out<T>(task: JoinHandle<T>) -> T {
+    tokio::task::yield_now().await;
+    tokio::time::pause();
+    tokio::time::advance(ClientConfig::new(["unused:1"]).request_timeout).await;
+    tokio::time::resume();
+    finished(task).await
+}

@@ -7,7 +7,7 @@ use palisade_proto::v1::event::Event;
 use palisade_proto::v1::request::Op;
 use palisade_proto::v1::response::Result as ResponseBody;
 
-use crate::fake::{Setup, finished, granted, orders, within_timeout};
+use crate::fake::{Setup, finished, granted, orders, timed_out, within_timeout};
 
 /// Acquires the lock in session 7 with request 1, under token 40. `granted(7, 1, 40)` builds the same grant.
 async fn acquire_lock(setup: &mut Setup) -> LockGuard {
@@ -116,16 +116,12 @@ async fn a_guard_is_lost_when_the_cluster_ends_its_hold() {
 
 #[tokio::test]
 async fn a_call_times_out_while_its_session_is_not_bound() {
-    let mut setup = Setup::with(|mut config| {
-        config.request_timeout = std::time::Duration::from_millis(500);
-        config
-    })
-    .await;
+    let mut setup = Setup::start().await;
     let guard = acquire_lock(&mut setup).await;
     // The new leader never answers the binding.
     setup.stream.send_leader(crate::fake::leader(2, true, "")).await;
     assert!(matches!(setup.stream.next_request().await.op, Some(Op::Bind(_))));
     let writing = tokio::spawn(async move { (guard.set_metadata("10.0.0.3:80").await, guard) });
-    let error = finished(writing).await.0.expect_err("the call fails");
+    let error = timed_out(writing).await.0.expect_err("the call fails");
     assert!(error.to_string().contains("did not respond in time"), "{error}");
 }

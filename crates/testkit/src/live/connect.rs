@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use palisade_client::{Client, ClientConfig, Context};
 use palisade_host::tls::ClientTls;
@@ -12,7 +11,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Status};
 
 use super::http::HttpClient;
-use super::{Live, program};
+use super::{Live, WAIT_TIMEOUT, program};
 use crate::cluster::ProcessCluster;
 
 /// A gRPC connection that sends its access token, if it has one, with each call.
@@ -37,7 +36,8 @@ pub fn root_channel(cluster: &ProcessCluster, node: usize) -> Channel {
 
 fn channel_as(cluster: &ProcessCluster, node: usize, token: Option<String>) -> Channel {
     let address = &cluster.nodes()[node].client_address;
-    let channel = palisade_host::channel(net(cluster.tls()), address, Duration::from_secs(5)).unwrap();
+    // Pings are rare, so that the connection outlasts a pause of its node.
+    let channel = palisade_host::channel(net(cluster.tls()), address, WAIT_TIMEOUT).unwrap();
     InterceptedService::new(channel, Bearer(token))
 }
 

@@ -1,13 +1,10 @@
 //! Sends HTTP and HTTPS requests, as a script would with `curl`.
 
-use std::time::Duration;
-
 use palisade_host::{Host, SharedNet};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// The longest time that a test waits for a response.
-const RESPONSE_WAIT: Duration = Duration::from_secs(10);
+use super::WAIT_TIMEOUT;
 
 /// An HTTP response.
 #[derive(Debug)]
@@ -55,7 +52,7 @@ impl HttpClient {
 
     /// Sends a complete request as it is.
     pub async fn send(&self, request: &str) -> Option<Http> {
-        tokio::time::timeout(RESPONSE_WAIT, exchange(&self.net, &self.address, request)).await.ok()?
+        tokio::time::timeout(WAIT_TIMEOUT, exchange(&self.net, &self.address, request)).await.ok()?
     }
 
     /// Returns the header lines that each request needs.

@@ -19,6 +19,7 @@ mod nodes;
 mod raw;
 mod script;
 mod service;
+mod timing;
 mod turn;
 mod unary;
 
@@ -29,6 +30,7 @@ use palisade_client::{Client, LockGuard, Session};
 use palisade_core::ids::LockName;
 use palisade_proto::v1;
 use palisade_proto::v1::lock_service_client::LockServiceClient;
+use palisade_server::Timing;
 
 use crate::cluster::ProcessCluster;
 
@@ -40,6 +42,7 @@ pub use raw::{
     Raw, RawSession, Received, TRY, WAIT, acknowledges, acquire, error_name, new_key, open_session, release,
 };
 pub use script::{Script, merged};
+pub use timing::assert_in_time;
 pub use turn::Turn;
 pub use unary::{Caller, insist, status_name};
 
@@ -49,8 +52,6 @@ pub use service::Service;
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a condition is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// A running node responds within this time. A node that was stopped with SIGSTOP doesn't.
-const STATUS_WAIT: Duration = Duration::from_millis(500);
 
 /// A cluster, and a connection to each of its nodes.
 pub struct Live {
@@ -102,12 +103,14 @@ impl Live {
         Self::with_turn(processes(count, flags), Turn::for_cores(2)).started().await
     }
 
-    /// Like [`Live::start_with`], for nodes that have little to do, but must respond evenly. They get one core for themselves.
-    pub async fn start_undisturbed(count: usize, flags: &[&str]) -> Self {
-        Self::with_turn(processes(count, flags), Turn::for_cores(1)).started().await
+    /// Like [`Live::prepare`], for a test that needs fast timers, such as `Timing::default()`. Such nodes must respond evenly,
+    /// so they get one core for themselves.
+    pub fn prepare_with_timing(count: usize, timing: Timing) -> Self {
+        Self::with_turn(processes(count, &[]).with_timing(timing), Turn::for_cores(1))
     }
 
-    async fn started(mut self) -> Self {
+    /// Starts all nodes of a prepared cluster, and waits until they are ready.
+    pub async fn started(mut self) -> Self {
         self.cluster.start_all().unwrap();
         self.ready().await;
         self
@@ -140,9 +143,12 @@ impl Live {
 
     /// Returns the status that a node reports without asking the others, or `None` if it doesn't respond.
     pub async fn status(&self, node: usize) -> Option<v1::GetStatusResponse> {
+        if self.cluster.is_paused(node) {
+            return None;
+        }
         let mut client = LockServiceClient::new(self.channel(node));
         let response = client.get_status(v1::GetStatusRequest { local: true });
-        Some(tokio::time::timeout(STATUS_WAIT, response).await.ok()?.ok()?.into_inner())
+        Some(tokio::time::timeout(WAIT_TIMEOUT, response).await.ok()?.ok()?.into_inner())
     }
 
     /// Returns the current leader and its term, without waiting for one. If several nodes report that they lead and serve
@@ -211,7 +217,8 @@ impl Live {
 }
 
 fn processes(count: usize, flags: &[&str]) -> ProcessCluster {
-    ProcessCluster::new(&program(), count).unwrap().with_arguments(&[&["--audit"], flags].concat())
+    let cluster = ProcessCluster::new(&program(), count).unwrap().with_timing(timing::usual_timing());
+    cluster.with_arguments(&[&["--audit"], flags].concat())
 }
 
 /// Returns whether every thread of a process is stopped.

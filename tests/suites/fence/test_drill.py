@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from cluster import REPOSITORY
+from cluster import REPOSITORY, TARGET
 from site_under_test import psql
 
 PROGRAMS = Path(__file__).parent / "programs"
@@ -22,8 +22,9 @@ RUNS = """DROP SEQUENCE IF EXISTS runs; CREATE SEQUENCE runs; GRANT ALL ON runs 
 
 
 def go_job():
-    program = DRIVERS / "go-job"
+    program = TARGET.resolve() / "tmp/fence-go-job"
     variables = {"GO111MODULE": "off", "GOPATH": str(DRIVERS / "usr/share/gocode"), "GOFLAGS": ""}
+    variables["GOCACHE"] = str(TARGET.resolve() / "tmp/go-cache")
     for command in (["vet"], ["build", "-o", program]):
         subprocess.run(["go", *command, PROGRAMS / "job.go"], env=os.environ | variables, check=True)
     return [program]

@@ -8,6 +8,7 @@ import psycopg
 import pymysql
 import pytest
 from mysql_common import close, fence, protect, run
+from postgres_common import TEMPLATE, install_beside_orders
 
 numbers = itertools.count()
 
@@ -17,23 +18,36 @@ def postgres():
     with databases.postgres() as folder:
         with psycopg.connect(host=folder, user="postgres", autocommit=True) as db:
             db.execute("CREATE ROLE owner LOGIN; CREATE ROLE app LOGIN; CREATE ROLE batch LOGIN")
+        with Database(folder, TEMPLATE) as template:
+            install_beside_orders(template)
         yield folder
+
+
+class Database(contextlib.ExitStack):
+    """Calling it returns a new connection, whose timeout only ends a test that hangs. The first call creates the database."""
+
+    def __init__(self, folder, name):
+        super().__init__()
+        self.folder, self.name, self.exists = folder, name, False
+
+    def __call__(self, user="postgres", database=None, hold=None):
+        if not self.exists:
+            self.create()
+        options = "-c statement_timeout=60s" + (f" -c palisade.hold={hold}" if hold else "")
+        db = psycopg.connect(host=self.folder, user=user, dbname=database or self.name, autocommit=True, options=options)
+        return self.enter_context(contextlib.closing(db))
+
+    def create(self, template="template1"):
+        self.exists = True
+        self(database="postgres").execute(f"CREATE DATABASE {self.name} TEMPLATE {template}")
+        self().execute("GRANT ALL ON SCHEMA public TO PUBLIC")
 
 
 @pytest.fixture
 def connect(postgres):
-    """Returns a function that connects to a new, empty database. Its timeout only ends a test that hangs."""
-    name = f"test{next(numbers)}"
-    with contextlib.ExitStack() as stack:
-
-        def connect(user="postgres", database=name, hold=None):
-            options = "-c statement_timeout=60s" + (f" -c palisade.hold={hold}" if hold else "")
-            db = psycopg.connect(host=postgres, user=user, dbname=database, autocommit=True, options=options)
-            return stack.enter_context(contextlib.closing(db))
-
-        connect(database="postgres").execute(f"CREATE DATABASE {name}")
-        connect().execute("GRANT ALL ON SCHEMA public TO PUBLIC")
-        yield connect
+    """Returns a function that connects to a new, empty database."""
+    with Database(postgres, f"test{next(numbers)}") as database:
+        yield database
 
 
 @pytest.fixture(scope="session")

@@ -6,14 +6,24 @@ from common import CLUSTER, LOCK, OLD
 from palisade_locks.fence import PostgresFence
 
 INSERT = "INSERT INTO orders VALUES (1)"
+# The database that conftest.py has prepared with `install_beside_orders`. A copy needs a tenth of the CPU time of an installation.
+TEMPLATE = "installed"
+
+
+def install_beside_orders(connect, installer="postgres"):
+    connect("owner").execute("CREATE TABLE orders AS SELECT 1 AS id; GRANT ALL ON orders TO PUBLIC")
+    PostgresFence.install(connect(installer))
 
 
 def set_up(connect, installer="postgres", roles=()):
     """Protects a table of the role `owner`, and claims with OLD. Returns the installer's connection."""
+    is_copy = installer == "postgres" and not connect.exists
+    if is_copy:
+        connect.create(TEMPLATE)
     db = connect(installer)
     connect().execute(f"GRANT CREATE ON DATABASE {db.info.dbname} TO owner")
-    connect("owner").execute("CREATE TABLE orders AS SELECT 1 AS id; GRANT ALL ON orders TO PUBLIC")
-    PostgresFence.install(db)
+    if not is_copy:
+        install_beside_orders(connect, installer)
     protect(db, "orders", roles=roles)
     claim(db, OLD)
     return db

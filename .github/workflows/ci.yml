@@ -20,12 +20,10 @@ jobs:
       - uses: ./.github/actions/prepare
       - uses: actions/cache@v4
         with:
-          key: cargo-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}
+          key: ci-${{ hashFiles('Cargo.lock', 'Cargo.toml', 'tests/support/requirements.txt') }}
           path: |
             ~/.cargo/registry
-            target/debug/.fingerprint
-            target/debug/build
-            target/debug/deps/lib*
+            ~/.cache/palisade-ci
       - run: .ci/run
 
   aarch64:

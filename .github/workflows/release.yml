@@ -37,7 +37,7 @@ jobs:
       - name: Check that the tag is the version of the program
         run: grep --fixed-strings --line-regexp "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - uses: ./.github/actions/prepare
-      - run: .ci/run --tools optimized
+      - run: .ci/run --in-place --tools optimized
       - name: Build the static program, and run its demo
         run: |
           program=$(scripts/optimize.sh)
@@ -65,7 +65,7 @@ jobs:
       - uses: actions/checkout@v4
         with: { persist-credentials: false }
       - uses: ./.github/actions/prepare
-      - run: .ci/run --tools packages
+      - run: .ci/run --in-place --tools packages
       - uses: actions/download-artifact@v4
         with: { name: dist-x86_64, path: "${{ runner.temp }}" }
       - name: Build each package, install it, and take a lock with it

@@ -3,8 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
-use palisade_testkit::live::example;
-
 use super::{assert_none, manifests, root, texts};
 
 /// Each crate of this workspace, and the crates that it may depend on outside of its tests. The second list omits the prefix
@@ -131,54 +129,6 @@ fn cargo_run_and_cargo_test_share_dependencies() {
         )
     });
     assert_none(&changed.collect::<Vec<_>>());
-}
-
-/// Returns the libraries that a command of Cargo compiles, each with its debug information.
-fn libraries(command: &[&str]) -> BTreeSet<String> {
-    let output = Command::new(env!("CARGO"))
-        .args(command)
-        .args(["--offline", "--locked", "-Zunstable-options", "--unit-graph"])
-        // The graph is an unstable feature. The command compiles nothing.
-        .env("RUSTC_BOOTSTRAP", "1")
-        .env_remove("CARGO_PROFILE_DEV_DEBUG")
-        .current_dir(root())
-        .output()
-        .unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let graph: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
-    let units = graph["units"].as_array().unwrap().iter();
-    let libraries = units.filter(|unit| unit["mode"] == "build" && unit["target"]["kind"][0] == "lib");
-    libraries
-        .map(|unit| format!("{} with debug = {}", unit["pkg_id"], unit["profile"]["debuginfo"]))
-        .collect()
-}
-
-#[test]
-fn cargo_build_and_unit_tests_compile_no_library_again() {
-    let compiled = libraries(&["test"]);
-    assert!(!compiled.is_empty());
-    for command in [&["build"][..], &["test", "--lib"]] {
-        assert_none(&libraries(command).difference(&compiled).cloned().collect::<Vec<_>>());
-    }
-}
-
-/// The build script of `ring` lists the variables for which it must run again. Most of the workspace depends on that crate.
-#[test]
-fn a_build_within_a_test_compiles_no_library_again() {
-    let scripts = std::fs::read_dir(example::program().with_file_name("build")).unwrap();
-    let of_ring = scripts.map(|script| script.unwrap().path()).filter(|path| {
-        path.file_name().unwrap().to_string_lossy().starts_with("ring-") && path.join("output").exists()
-    });
-    let output: String = of_ring.map(|path| std::fs::read_to_string(path.join("output")).unwrap()).collect();
-    let watched = output.lines().filter_map(|line| line.strip_prefix("cargo:rerun-if-env-changed="));
-    let from_cargo: BTreeSet<&str> = watched
-        .filter(|name| (name.starts_with("CARGO_") || *name == "OUT_DIR") && std::env::var_os(name).is_some())
-        .collect();
-    assert!(!from_cargo.is_empty());
-    let cargo = example::cargo_build();
-    let is_removed = |name: &&str| cargo.get_envs().any(|(key, value)| key == *name && value.is_none());
-    let kept = from_cargo.into_iter().filter(|name| !is_removed(name));
-    assert_none(&kept.map(|name| format!("`cargo_build` must remove {name}")).collect::<Vec<_>>());
 }
 
 #[test]

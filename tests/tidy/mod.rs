@@ -7,6 +7,7 @@ mod boundaries;
 mod cases;
 mod circles;
 mod dependencies;
+mod files;
 mod invariants;
 mod lengths;
 mod manual;
@@ -16,7 +17,7 @@ mod suites;
 mod weight;
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 /// Returns the directory of the workspace.
@@ -30,34 +31,15 @@ struct Text {
     text: String,
 }
 
-/// Returns the text files below `folder`, sorted by path, without build output.
+/// Returns the project's text files below `folder`, sorted by path, without the lock files of Cargo.
 fn texts(folder: &str) -> Vec<Text> {
-    let mut found = Vec::new();
-    collect(&root().join(folder), &mut found);
-    found.sort();
-    let texts = found.into_iter().filter_map(|path| {
-        let text = fs::read_to_string(&path).ok()?;
-        let path = path.strip_prefix(root()).unwrap().to_string_lossy().replace('\\', "/");
-        Some(Text { path, text })
+    let paths = files::list(root()).into_iter();
+    let wanted = paths.filter(|path| path.starts_with(folder) && !path.ends_with("Cargo.lock"));
+    let texts = wanted.filter_map(|path| {
+        let text = fs::read_to_string(root().join(&path)).ok()?;
+        Some(Text { path: path.to_string_lossy().replace('\\', "/"), text })
     });
     texts.collect()
-}
-
-/// Adds the paths of all files below `folder` to `found`.
-fn collect(folder: &Path, found: &mut Vec<PathBuf>) {
-    const SKIPPED: [&str; 6] = [".git", "target", "data", "dist", "Cargo.lock", "node_modules"];
-    let Ok(entries) = fs::read_dir(folder) else { return };
-    for entry in entries {
-        let entry = entry.unwrap();
-        if SKIPPED.iter().any(|skipped| entry.file_name() == *skipped) {
-            continue;
-        }
-        if entry.file_type().unwrap().is_dir() {
-            collect(&entry.path(), found);
-        } else {
-            found.push(entry.path());
-        }
-    }
 }
 
 /// Returns all Rust files below `crates/`.

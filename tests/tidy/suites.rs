@@ -3,6 +3,7 @@
 //! A suite is a folder in `tests/suites`, usually because it needs other programs, such as Docker. A suite in Rust is also a test
 //! target with `test = false` in `Cargo.toml`.
 
+use std::collections::BTreeSet;
 use std::fs;
 
 use super::{Text, assert_none, manifests, root, texts};
@@ -45,9 +46,9 @@ fn ci_runs_every_suite() {
         let needs = check_needs(path, &fs::read_to_string(path).unwrap());
         [needs, check_listed(suite["name"].as_str().unwrap(), &script)].into_iter().flatten()
     });
-    let folders =
-        fs::read_dir(root().join("tests/suites")).unwrap().map(|folder| folder.unwrap().file_name());
-    let unlisted = folders.filter_map(|name| check_listed(name.to_str().unwrap(), &script));
+    let files = texts("tests/suites");
+    let folders: BTreeSet<&str> = files.iter().filter_map(|file| file.path.split('/').nth(2)).collect();
+    let unlisted = folders.into_iter().filter_map(|name| check_listed(name, &script));
     assert_none(&problems.chain(unlisted).collect::<Vec<_>>());
 }
 

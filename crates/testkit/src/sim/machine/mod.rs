@@ -87,8 +87,10 @@ impl Sim {
         let mut builder = Builder::new_current_thread();
         builder.enable_time().start_paused(true);
         // Without this flag, tokio's scheduler can't be seeded. The run is still valid, but can't be replayed.
+        #[cfg_attr(not(tokio_unstable), expect(unused_variables))]
+        let seed = self.dice.next().to_le_bytes();
         #[cfg(tokio_unstable)]
-        builder.rng_seed(tokio::runtime::RngSeed::from_bytes(&self.dice.next().to_le_bytes()));
+        builder.rng_seed(tokio::runtime::RngSeed::from_bytes(&seed));
         let runtime = builder.build().expect("a runtime without I/O can be built");
         let timebase =
             Timebase { started: self.elapsed, origin: runtime.block_on(async { Instant::now() }), speed };

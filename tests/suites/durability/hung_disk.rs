@@ -1,15 +1,18 @@
 //! Lets the disk of a leader hang for a while. Its heartbeats need no disk, so the followers don't replace it on their own.
+//!
+//! The nodes have the production timers, because with slow ones they would tolerate these delays.
 
 use std::time::Duration;
 
 use palisade_proto::v1::node::Role;
+use palisade_server::Timing;
 use palisade_testkit::live::{Live, eventually, hold};
 
 use super::trace::run_under_strace;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_whose_disk_hangs_hands_over() {
-    let mut live = Live::prepare(3);
+    let mut live = Live::prepare_with_timing(3, Timing::default());
     // The 60th flush takes 10 s.
     run_under_strace(&mut live.cluster, 0, &["-e", "inject=fdatasync,pwritev2:delay_enter=10000000:when=60"]);
     live.cluster.start_all().unwrap();
@@ -33,7 +36,7 @@ async fn leader_whose_disk_hangs_hands_over() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_node_notices_that_its_disk_hangs() {
-    let mut live = Live::prepare(1);
+    let mut live = Live::prepare_with_timing(1, Timing::default());
     // The start needs fewer flushes, and no client causes any.
     run_under_strace(&mut live.cluster, 0, &["-e", "inject=fdatasync,pwritev2:delay_enter=4000000:when=9+"]);
     live.cluster.start_all().unwrap();

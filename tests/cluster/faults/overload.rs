@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use palisade_client::{Client, Session, SessionState};
-use palisade_testkit::live::{Live, hold, name};
+use palisade_testkit::live::{Live, hold, name, time_limit};
 use tokio::task::JoinSet;
 
 /// Number of clients that flood the cluster, distributed over the nodes.
@@ -16,9 +16,9 @@ const TASKS: usize = 1_000;
 const CYCLES: usize = 3;
 /// Number of sessions at each node that only send keepalives. They must survive the flood.
 const IDLE_SESSIONS: usize = 20;
+/// Their keepalives must get through the flood within this TTL, which depends on the speed of the machine.
 const IDLE_TTL: Duration = Duration::from_secs(10);
-/// The longest time for one request, and the TTL of the flooding clients. A request may be refused many times, and the
-/// machine may be busy with other tests.
+/// The longest time for one request, and the TTL of the flooding clients. A request may be refused many times.
 const FLOOD_TIMEOUT: Duration = Duration::from_secs(60);
 /// At some point, at least this many bytes (about 200 commands) must wait for the log. Otherwise, the flood was too weak to
 /// prove anything.
@@ -34,10 +34,10 @@ async fn a_flood_expires_no_session_and_fills_no_queue() {
         settings.endpoints.rotate_left(node);
         settings.follow_leader = false;
         settings.ttl = ttl;
-        settings.request_timeout = FLOOD_TIMEOUT;
+        settings.request_timeout = time_limit(FLOOD_TIMEOUT);
         Client::new(settings).unwrap()
     };
-    let clients: Vec<Client> = (0..3).map(|node| client_at(node, IDLE_TTL)).collect();
+    let clients: Vec<Client> = (0..3).map(|node| client_at(node, time_limit(IDLE_TTL))).collect();
     let mut idle: Vec<Session> = Vec::new();
     for client in &clients {
         for _ in 0..IDLE_SESSIONS {
@@ -51,7 +51,7 @@ async fn a_flood_expires_no_session_and_fills_no_queue() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     for number in 0..FLOOD_CLIENTS {
         let _entered = runtime.enter();
-        floods.spawn(flood(client_at(number % 3, FLOOD_TIMEOUT), number));
+        floods.spawn(flood(client_at(number % 3, time_limit(FLOOD_TIMEOUT)), number));
     }
     let watched = async {
         let mut pending_peak = 0;

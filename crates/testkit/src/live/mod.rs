@@ -42,7 +42,7 @@ pub use raw::{
     Raw, RawSession, Received, TRY, WAIT, acknowledges, acquire, error_name, new_key, open_session, release,
 };
 pub use script::{Script, merged};
-pub use timing::assert_in_time;
+pub use timing::{assert_in_time, time_limit};
 pub use turn::Turn;
 pub use unary::{Caller, insist, status_name};
 

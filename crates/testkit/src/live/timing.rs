@@ -2,8 +2,8 @@
 //!
 //! With the production timers, a node that gets no CPU time for half a second starts an election that its test doesn't expect.
 //! So test clusters have slow timers, and `cargo test` ignores limits on real time. The step `timing` of `.ci/run` sets
-//! `PALISADE_CHECK_TIMES`, and repeats each file that calls [`assert_in_time`] while nothing else runs. There, the nodes have
-//! the production timers, and the limits apply.
+//! `PALISADE_CHECK_TIMES`, and repeats each file that calls [`assert_in_time`] or [`time_limit`] while nothing else runs.
+//! There, the nodes have the production timers, and the limits apply.
 
 use std::time::Duration;
 
@@ -31,4 +31,9 @@ pub(super) fn usual_timing() -> Timing {
 #[track_caller]
 pub fn assert_in_time(what: &str, took: Duration, limit: Duration) {
     assert!(took < limit || !checks_times(), "{what} took {took:?}, but the limit is {limit:?}");
+}
+
+/// Returns `limit` in the step `timing`, and ten minutes elsewhere. Use it for a limit that the product enforces, such as a TTL.
+pub fn time_limit(limit: Duration) -> Duration {
+    if checks_times() { limit } else { Duration::from_secs(600) }
 }

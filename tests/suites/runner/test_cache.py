@@ -1,6 +1,7 @@
 """Checks that .ci/run reuses builds and tools across clones, and that each change still reaches the tests."""
 
 import itertools
+import subprocess
 import zipfile
 
 import pytest
@@ -23,9 +24,12 @@ def clone(tmp_path):
     return lambda command, files: Checkout(tmp_path / f"clone{next(numbers)}", steps, files | {"step": command})
 
 
-def test_a_new_clone_runs_its_tests_but_compiles_nothing(clone):
+def test_a_new_clone_runs_its_tests_but_compiles_nothing(clone, tmp_path):
     first, second = clone(RUN_PROGRAM, PROGRAM), clone(RUN_PROGRAM, PROGRAM)
-    assert first.run() == second.run(CI="true") == ["rust-1", "sql-1"]
+    assert first.run() == ["rust-1", "sql-1"]
+    # A build server restores the cache from an archive.
+    subprocess.run("mv cache saved && cp -a saved cache", shell=True, cwd=tmp_path, check=True)
+    assert second.run(CI="true") == ["rust-1", "sql-1"]
     assert "Compiling sample" in first.output
     assert "Compiling sample" not in second.output
     assert second.run("--all", "--empty-cache") == ["rust-1", "sql-1"]

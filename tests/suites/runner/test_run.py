@@ -50,7 +50,7 @@ def test_a_command_line_selects_steps_and_sizes(checkout, line, ran):
     assert ("did not run" in checkout.output) == (len(ran) < len(ALL))
 
 
-@pytest.mark.parametrize("line", ["nothing", "unit --without=unit", "--everything"])
+@pytest.mark.parametrize("line", ["nothing", "unit --without=unit", "--everything", "--in-place --empty-cache"])
 def test_a_command_line_without_a_step_fails(checkout, line):
     assert checkout.run(*line.split(), code=2) == []
 

@@ -165,12 +165,14 @@ final class Session {
     }
 
     /** Returns whether this thread holds the lock itself, but only once for each hold, so that a loop can't fill the log. */
-    synchronized boolean findsOwnHoldFirst(String name) {
+    synchronized boolean findsOwnHoldFirst(Acquisition request) {
         if (holds == 0) {
             return false;
         }
         for (Acquisition own : acquisitions.values()) {
-            if (own.caller == Thread.currentThread() && own.name.equals(name) && own.hold != null && own.hold.isLive()) {
+            // The request itself may have been granted since its caller last looked.
+            boolean isEarlierRequest = own != request && own.caller == request.caller && own.name.equals(request.name);
+            if (isEarlierRequest && own.hold != null && own.hold.isLive()) {
                 boolean isFirst = !own.wasRequestedAgain;
                 own.wasRequestedAgain = true;
                 return isFirst;

@@ -37,7 +37,7 @@ record Wait(String name, String json, long timeoutMillis, long holdMaxMillis, Mo
                 }
                 case BUSY -> {
                     if (timeoutMillis <= OWN_LOCK_MILLIS) {
-                        warnOfOwnLock(session);
+                        warnOfOwnLock(session, acquisition);
                     }
                     awaitCleanup(acquisition);
                     return Optional.empty();
@@ -69,7 +69,7 @@ record Wait(String name, String json, long timeoutMillis, long holdMaxMillis, Mo
     private Decision decide(Session session, Acquisition acquisition) throws InterruptedException {
         try {
             if (timeoutMillis > OWN_LOCK_MILLIS && !Background.isDoneWithin(acquisition.decided, OWN_LOCK_MILLIS - started.ageMillis())) {
-                warnOfOwnLock(session);
+                warnOfOwnLock(session, acquisition);
             }
             if (acquisition.waits && !Background.isDoneWithin(acquisition.decided, timeoutMillis - started.ageMillis())) {
                 // Callers take an empty result to mean that another client does the work, so the cluster must have said that.
@@ -87,8 +87,8 @@ record Wait(String name, String json, long timeoutMillis, long holdMaxMillis, Mo
     }
 
     /** Code that was written for a reentrant lock would otherwise hang, or skip its work, in silence. */
-    private void warnOfOwnLock(Session session) {
-        if (session.findsOwnHoldFirst(name)) {
+    private void warnOfOwnLock(Session session, Acquisition acquisition) {
+        if (session.findsOwnHoldFirst(acquisition)) {
             Background.log(Level.WARNING, "the thread " + Thread.currentThread().getName() + " requests " + name
                     + ", which it has acquired itself and not closed; locks aren't reentrant, so pass the Lock to the code that needs it");
         }

@@ -80,15 +80,25 @@ func (p process) waitForLine(t *testing.T, want string) {
 	t.Fatalf("the program didn't print %q", want)
 }
 
+func TestFirstExampleOfTheReadmeRunsAlone(t *testing.T) {
+	source := filepath.Join(t.TempDir(), "main.go")
+	must(t, os.WriteFile(source, []byte(blocks(t, "README.md")[0]), 0o600))
+	program := start(t, build(t, source))
+	program.waitForLine(t, "fencing token: ")
+	must(t, program.Wait())
+}
+
 func TestCodeOfThePagesRuns(t *testing.T) {
 	functions, statements := strings.Join(blocks(t, "../../docs/use/kubernetes-controllers.md"), "\n"), ""
-	for _, block := range blocks(t, "README.md") {
+	// The first block is a complete program, which the test above runs.
+	for _, block := range blocks(t, "README.md")[1:] {
 		statements += "must(func(ctx context.Context) error {\n" + block + "}(context.Background()))\n"
 	}
 	source := filepath.Join(t.TempDir(), "main.go")
 	must(t, os.WriteFile(source, []byte(fmt.Sprintf(snippetProgram, functions, statements)), 0o600))
 	program := start(t, build(t, source))
 	program.waitForLine(t, "the leader is at 10.0.0.5:8080")
+	program.waitForLine(t, "verified token")
 	must(t, program.Wait())
 }
 

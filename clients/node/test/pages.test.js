@@ -12,14 +12,22 @@ const root = fileURLToPath(new URL("..", import.meta.url));
 const read = (path) => readFileSync(join(root, path), "utf8");
 const blocks = (language) =>
   [...read("README.md").matchAll(new RegExp("```" + language + "\n(.*?)```", "gs"))].map(([, code]) => code);
+const isScheduledJob = (block) => block.includes("node-cron");
+
+test("the first example of the README runs alone", async (t) => {
+  const program = start(t, root, "--input-type=module", "--eval", blocks("js")[0]);
+  await program.prints(/^fencing token: \d+$/);
+  assert.equal(await program.exitsWith(0), "");
+});
 
 test("the code of the README runs, and the process ends", async (t) => {
-  // tests/suites/wrappers/node runs the first example, because it needs a driver and a database.
-  const others = blocks("js").slice(1, -1);
+  // tests/suites/wrappers/node runs the example with a fence, because it needs a driver and a database.
+  const others = blocks("js").slice(1).filter((block) => !isScheduledJob(block) && !block.includes("Fence.postgres"));
   for (const block of blocks("ts")) assert.ok(read("test/types.ts").includes(block));
   const save = "function save({ token }) { if (!Number.isSafeInteger(token)) throw new TypeError(); }";
   const program = start(t, root, "--input-type=module", "--eval", [save, ...others].join("\n"));
   await program.prints(/the leader is at 10.0.0.5:8080/);
+  await program.prints(/verified token/);
   assert.equal(await program.exitsWith(0), "");
 });
 
@@ -42,7 +50,7 @@ test("early and late ticks of the README's job run once each", async (t) => {
       }
     },
   };`;
-  const code = blocks("js").at(-1).replace('import cron from "node-cron";', cron);
+  const code = blocks("js").find(isScheduledJob).replace('import cron from "node-cron";', cron);
   const program = start(t, root, "--input-type=module", "--eval", `${code} function save() { console.error("saved"); }`);
   assert.equal(await program.exitsWith(0), "saved\n".repeat(5));
 });

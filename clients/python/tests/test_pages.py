@@ -54,12 +54,17 @@ def test_example_runs(cluster, example):
     assert EXAMPLES[example] in run(ROOT / "examples" / example)
 
 
+def test_first_example_of_the_readme_runs_alone(cluster, tmp_path):
+    assert re.fullmatch(r"fencing token: \d+", run("-c", code_blocks("README.md", "python")[0], cwd=tmp_path).strip())
+
+
 def test_code_of_the_readme_runs(cluster, tmp_path):
     output = run("-c", "\n".join([*code_blocks("README.md", "python"), RUN_THE_JOB]), cwd=tmp_path)
     for line in (
         "wrote 1 under token",
         "sending to b@",
         "cleaning up",
+        "verified token",
         "leads at 10.0.0.7:8080",
         "shard 3 under",
         "done under token",
@@ -68,7 +73,7 @@ def test_code_of_the_readme_runs(cluster, tmp_path):
         assert line in output
 
 
-def test_first_code_of_both_pages_is_fenced(cluster, postgres, database_url, monkeypatch):
+def test_database_code_of_both_pages_is_fenced(cluster, postgres, database_url, monkeypatch):
     for variable, value in {"PGHOST": postgres, "PGUSER": "postgres", "DATABASE_URL": database_url}.items():
         monkeypatch.setenv(variable, value)
     job = next(block for block in code_blocks("FENCING.md", "python") if block.startswith("# job.py"))
@@ -78,7 +83,7 @@ def test_first_code_of_both_pages_is_fenced(cluster, postgres, database_url, mon
     call += "with engine.begin() as db: db.exec_driver_sql('CREATE ROLE closer')\n"
     call += "for step in (report, enforce, undo_enforce, undo_report, report, enforce):\n"
     call += "    with engine.begin() as db: step(db)\nclose_orders(engine)"
-    run("-c", code_blocks("README.md", "python")[0] + call)
+    run("-c", next(block for block in code_blocks("README.md", "python") if "PostgresFence" in block) + call)
     with psycopg.connect(database_url) as db:
         assert db.execute("SELECT line, lock FROM orders, palisade_marks").fetchall() == [("closed", "orders")]
 

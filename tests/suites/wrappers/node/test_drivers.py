@@ -1,4 +1,4 @@
-"""Runs the tests in this folder, and the first example of the README, each in a new database without the SQL of the fence."""
+"""Runs the tests in this folder, and the README's database example, each in a new database without the SQL of the fence."""
 
 import json
 import subprocess
@@ -26,7 +26,7 @@ def test_packed_example_of_node_counts(new_store, cluster):
     environment = cluster.environment | store.variables | {"PGDATABASE": empty_database(store, "node_example")["database"]}
     page = (built("node") / "node_modules/palisade-locks/README.md").read_text()
     example = built("node") / "example.js"
-    example.write_text(page.split("```")[1].removeprefix("js"))
+    example.write_text(page.split("## Fence a database")[1].split("```")[1].removeprefix("js"))
     store.sql("CREATE ROLE biller")
     subprocess.run(["psql", "-Xc", "CREATE TABLE invoices (number int)"], env=environment, check=True)
     steps = "report.up, bill, enforce.up, bill, enforce.down, report.down, bill"

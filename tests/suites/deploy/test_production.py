@@ -27,6 +27,7 @@ INSTALL_PROMETHEUS, START_PROMETHEUS = blocks("6. Monitor it")
 LOSE_DATA, START_EMPTY, RESTORE, PREVENT_BOOTSTRAP_AGAIN = blocks("8. Restore")
 PRACTICE_START, PRACTICE_LOSS = blocks("Practice on one machine")
 SAVED_FILES = re.findall("`(/.*?)`", re.search(r"\nAdd (`.*?) save on another machine", PAGE, re.DOTALL)[1])
+(RESTART_ALERTMANAGER,) = re.findall("`(service prometheus-alertmanager .*?)`", PAGE.split("\nAfter a real loss")[1])
 
 
 class MachineWithoutSystemd(Machine):
@@ -102,6 +103,8 @@ class Production(unittest.TestCase):
         machine.shell(BACK_UP + "touch continue")
         retry(lambda: machine.shell("test -e restarted"))
         self.restore(machine)
+        # Without systemd, cron runs only if the page has started it.
+        self.assert_cron_runs_the_jobs([machine])
 
     def create_job(self, machines):
         first, *others = machines
@@ -141,6 +144,7 @@ class Production(unittest.TestCase):
         first.shell(CONNECT.splitlines()[0])
         first.shell(INSTALL_PROMETHEUS.splitlines()[0], timeout=900)
         first.shell("base64 -d | tar -x -C / && service prometheus restart", input=saved)
+        first.shell(RESTART_ALERTMANAGER)
         return machines
 
     def restore_cluster(self, machines):
@@ -163,14 +167,19 @@ class Production(unittest.TestCase):
         self.assertIn("requires the lock billing", refused)
         machine.shell("test -s /var/backups/palisade.jsonl")
 
-    def assert_cron_runs_each_job_once(self, machines):
+    def assert_cron_runs_the_jobs(self, machines):
         first = machines[0]
         first.shell("rm /var/backups/palisade.jsonl; palisade jobs --delete billing; palisade jobs --delete backup")
         for machine in machines:
             machine.shell(r"sed -Ei 's/^[0-9]+ [0-9]+ /* * /' /etc/cron.d/{billing,palisade-*} || test $HOSTNAME != n1")
+        retry(lambda: first.shell("test -s /var/backups/palisade.jsonl"))
+        retry(lambda: self.assertEqual(invoices(first), ["1", "2", "3"]))
+
+    def assert_cron_runs_each_job_once(self, machines):
+        first = machines[0]
+        self.assert_cron_runs_the_jobs(machines)
         # `why` exits with 1 if the lock is free.
         retry(lambda: self.assertIn("skipped on", first.shell("palisade why billing", check=False)))
-        retry(lambda: first.shell("test -s /var/backups/palisade.jsonl"))
         self.assertEqual(invoices(first), ["1", "2", "3"])
 
     def assert_failure_raises_an_alert(self, machine):

@@ -11,7 +11,7 @@ import difference
 from cluster import REPOSITORY, TARGET
 
 FORMATS = REPOSITORY / "tests/formats"
-TABLE_OF_RELEASES = REPOSITORY / "docs/operate/upgrade.md"
+TABLE_OF_RELEASES = REPOSITORY / "CHANGELOG.md"
 # The releases whose programs and data must work with this checkout. `just add-release` has written a folder for each of them.
 RELEASES = sorted(path.parent.name for path in FORMATS.glob("*/calls.json"))
 

@@ -66,11 +66,12 @@ Installed-Size: $(du --summarize --apparent-size --block-size=1K deb/usr | cut -
 Depends: $depends
 Section: net
 Priority: optional
-Description: lock service with fencing tokens
- Palisade grants distributed locks. Each lock has a fencing token, with which
- a database or another resource rejects the writes of an earlier holder.
+Description: distributed lock service with fencing tokens
+ Palisade is a Raft-replicated lock service. Each grant carries a fencing
+ token, which lets a database or other resource reject writes from an earlier
+ holder.
  .
- The program palisade is both the server and the command-line client.
+ The palisade binary is both the server and the command-line client.
 END
 package=$out/palisade-locks_${version}_$(dpkg --print-architecture).deb
 # Older systems can't read the default compression of newer ones.

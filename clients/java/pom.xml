@@ -7,7 +7,7 @@
   <version>0.3.0</version>
 
   <name>Palisade client</name>
-  <description>Distributed locks with fencing tokens: the Java client of Palisade</description>
+  <description>Java client for Palisade, a distributed lock service with fencing tokens</description>
   <licenses>
     <license>
       <name>MIT</name>

@@ -15,7 +15,7 @@ pub(crate) use crate::values::duration;
 /// Options that every command accepts.
 #[derive(Debug, Args)]
 pub(crate) struct Globals {
-    /// Context with the nodes and your access token [default: the selected one]
+    /// Context (node addresses and credentials) to use [default: the selected one]
     #[arg(
         long,
         global = true,
@@ -25,7 +25,7 @@ pub(crate) struct Globals {
         help_heading = "Global options"
     )]
     context: Option<OsString>,
-    /// Addresses of the nodes, host:port, separated by commas; without --context, TLS is off
+    /// Comma-separated node addresses (host:port); without --context, TLS is off
     #[arg(
         long,
         global = true,
@@ -35,10 +35,10 @@ pub(crate) struct Globals {
         help_heading = "Global options"
     )]
     pub(crate) endpoints: Vec<String>,
-    /// Output format; many commands print the JSON of the HTTP API
+    /// Output format; for many commands, the JSON matches the HTTP API
     #[arg(short, long, global = true, value_enum, default_value_t = Format::Table, help_heading = "Global options")]
     pub(crate) output: Format,
-    /// Give up if no node responds within this time; waiting for a lock doesn't count
+    /// Give up if no node responds within this time; time spent waiting for a lock doesn't count
     #[arg(long, global = true, value_parser = duration, default_value = "10s", hide_short_help = true, help_heading = "Global options")]
     pub(crate) timeout: Duration,
     /// When to use colors; auto means on a terminal, unless NO_COLOR is set
@@ -47,7 +47,7 @@ pub(crate) struct Globals {
     /// Hide progress messages; results and errors are still printed
     #[arg(short, long, global = true, conflicts_with = "verbose", help_heading = "Global options")]
     pub(crate) quiet: bool,
-    /// Print log messages as well; -vv prints debug messages
+    /// Print log messages; -vv adds debug messages
     #[arg(short, long, global = true, action = ArgAction::Count, hide_short_help = true, help_heading = "Global options")]
     pub(crate) verbose: u8,
 }
@@ -88,9 +88,9 @@ fn context_from_stdin(path: &Path) -> Result<Context, ContextError> {
 /// Values of `--output`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// Tables for people
+    /// Human-readable tables
     Table,
-    /// JSON for programs; many commands print the response of the HTTP API
+    /// Machine-readable JSON; many commands print the HTTP API's response
     Json,
 }
 

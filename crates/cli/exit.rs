@@ -83,7 +83,7 @@ pub(crate) const fn meaning(code: u8) -> Option<&'static str> {
         3 => "no node responded in time, or an address is in use; try again",
         4 => "permission denied",
         5 => "not found",
-        6 => "another client has the lock",
+        6 => "another client holds the lock",
         70 => "internal error",
         123 => "the lock was lost while the command ran, so the command was stopped",
         124 => "the lock was not acquired in time",

@@ -89,14 +89,15 @@ use exit::Exit;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Distributed locks with fencing tokens
+/// A distributed lock service with fencing tokens
 #[derive(Debug, Parser)]
 #[command(
     name = "palisade",
     version = env!("BUILD_VERSION"),
     max_term_width = help::WIDTH,
     arg_required_else_help = true,
-    after_help = "Topics: palisade help fencing | exit-codes | environment | lost-quorum"
+    after_help = "New to Palisade? Start with docs/quickstart.md.\n\n\
+                  Topics: palisade help fencing | exit-codes | environment | lost-quorum"
 )]
 struct Cli {
     #[command(flatten)]
@@ -107,43 +108,43 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run one node
+    /// Run a cluster node
     Serve(ServeArgs),
-    /// Create or rotate the key of a cluster
+    /// Create or rotate the cluster key
     #[command(subcommand)]
     Key(KeyCommand),
     /// Start a three-node test cluster in this process
     Dev(DevArgs),
-    /// Show how a frozen holder corrupts data, and how tokens prevent it
+    /// Show how fencing stops a frozen holder from corrupting data
     Demo(DemoArgs),
     /// Run a command while holding one or more locks
     Lock(LockArgs),
     /// Run a command as the elected leader, or show the current leader
     Elect(ElectArgs),
-    /// Share shards among machines, and run a command for each shard
+    /// Distribute shards across machines and run a command for each
     Shards(ShardsArgs),
-    /// Protect tables in PostgreSQL, or print the SQL or Lua of a store
+    /// Fence PostgreSQL tables, or print a store's fencing SQL or Lua
     Fence(FenceArgs),
-    /// Show the current run of --publish, or remove earlier ones
+    /// Show or clean up the runs that lock --publish writes to S3
     Bucket(BucketArgs),
-    /// Check whether a sequencer is still current
+    /// Verify by RPC that a holder's sequencer is still current
     Check(CheckArgs),
-    /// Show the health of the cluster and its nodes
+    /// Show cluster and node health
     Status(StatusArgs),
-    /// Check the cluster and its machines, and say what to fix
+    /// Diagnose cluster and host problems, and suggest fixes
     #[command(after_help = commands::doctor::HELP)]
     Doctor,
     /// List locks
     Locks(LocksArgs),
-    /// List jobs, the failed and late ones first
+    /// List jobs, with failed and late ones first
     Jobs(JobsArgs),
-    /// Show the holder of a lock, its queue and its previous holder
+    /// Show a lock's holder, wait queue and previous holder
     Who(WhoArgs),
     /// Explain why a lock is unavailable
     Why(WhyArgs),
     /// Print lock events as they happen
     Watch(WatchArgs),
-    /// List previous holders of a lock
+    /// List a lock's previous holders
     History(HistoryArgs),
     /// List locks that were lost instead of released
     Incidents(IncidentsArgs),
@@ -158,17 +159,17 @@ enum Command {
     Context(ContextArgs),
     /// Generate man pages
     Man(ManArgs),
-    /// Generate a completion script for a shell
+    /// Generate a shell completion script
     Completions(CompletionsArgs),
     /// Explain an error name or exit code
     Explain(ExplainArgs),
-    /// Measure the performance of a cluster and check its grants
+    /// Benchmark throughput and latency, and verify the grants
     Bench(BenchArgs),
     /// Test whether a service rejects stale and forged tokens
     Conform(ConformArgs),
-    /// Freeze a command, and check that its late write is rejected
+    /// Freeze a command and check that its late write is rejected
     Drill(DrillArgs),
-    /// Manage principals, their access tokens and their rights
+    /// Manage principals, access tokens and permissions
     Access(AccessArgs),
     /// Manage locks, sessions, nodes and cluster settings
     #[command(subcommand)]
@@ -183,13 +184,13 @@ enum Command {
     /// What a fencing token is for
     #[command(hide = true, term_width = 0, help_template = "{about}", long_about = topics::FENCING)]
     Fencing,
-    /// Exit codes of every command
+    /// Exit codes for all commands
     #[command(hide = true, term_width = 0, help_template = "{about}", long_about = topics::EXIT_CODES)]
     ExitCodes,
-    /// Environment variables that the program reads and sets
+    /// Environment variables that palisade reads and sets
     #[command(hide = true, term_width = 0, help_template = "{about}", long_about = topics::ENVIRONMENT)]
     Environment,
-    /// Run a worker of the demo
+    /// Run a demo worker
     #[command(hide = true)]
     DemoWorker(DemoWorkerArgs),
     /// Execute a command so that the kernel kills it when its parent dies (used by `palisade lock`)

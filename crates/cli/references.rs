@@ -103,18 +103,18 @@ fn tables() -> [Table; 4] {
     [
         Table {
             page: "docs/reference/server.md",
-            head: "| option, variable | default | meaning |",
+            head: "| Option and variable | Default | Description |",
             rows: option_rows(),
         },
         Table {
             page: errors,
-            head: "| name | gRPC, HTTP, exit code | meaning, and what to do |",
+            head: "| Name | gRPC, HTTP, exit code | Meaning and what to do |",
             rows: ErrorName::ALL.map(error_row).into(),
         },
-        Table { page: errors, head: "| code | meaning |", rows: exit_code_rows() },
+        Table { page: errors, head: "| Code | Meaning |", rows: exit_code_rows() },
         Table {
             page: "docs/reference/metrics.md",
-            head: "| metric | type | meaning |",
+            head: "| Metric | Type | Description |",
             rows: metric_rows(&Metrics::default().text()),
         },
     ]

@@ -22,14 +22,14 @@ use crate::output::Output;
 /// `palisade backup`
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The file has the settings, lock-delay rules, principals, checkpoints and ended holds. It has no sessions, no keys and no \
-access tokens, so keep a copy of cluster.key, too.
+A backup contains the settings, lock-delay rules, principals, checkpoints and lock history. It doesn't include sessions, \
+keys or access tokens, so keep a separate copy of cluster.key.
 
 Exit codes: 0 saved, 1 node still running or disk error, 2 wrong file or directory, 3 no response in time, 4 not an admin.")]
 pub(crate) struct BackupArgs {
     /// File to write, or - for stdout
     file: PathBuf,
-    /// Read the data directory of a stopped node, as its user; needs write access [default: ask the running cluster]
+    /// Back up a stopped node's data directory; run as the node's user, with write access [default: ask the running cluster]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
 }

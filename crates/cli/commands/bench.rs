@@ -32,18 +32,18 @@ const LATENCY_MAX_US: u64 = 60_000_000;
 /// `palisade bench`
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Tasks share connections, as they would in a service.
+A task is one concurrent benchmark worker. Tasks share connections, as they would in a service.
 
-Exit codes: 0 all responses were right, 1 a token didn't \
-rise, two tasks held a lock at the same time, or a current token was called outdated, 3 no response in time.")]
+Exit codes: 0 all responses were correct, 1 a fencing token didn't increase, two tasks held a lock at the same time, or a \
+current token was reported as stale, 3 no response in time.")]
 pub(crate) struct BenchArgs {
-    /// Requests to measure
+    /// Workload to measure
     #[arg(value_enum)]
     workload: Workload,
-    /// Numbers of concurrent tasks, separated by commas; one measurement for each
+    /// Comma-separated numbers of concurrent tasks; each is measured separately
     #[arg(long, value_delimiter = ',', default_value = "1,64,256", value_parser = crate::values::count_in::<u32>(1..=10_000))]
     tasks: Vec<u32>,
-    /// Duration of each measurement, for example 10s
+    /// Duration of each measurement, such as 10s
     #[arg(long, value_parser = duration, default_value = "3s")]
     duration: Duration,
 }
@@ -54,7 +54,7 @@ enum Workload {
     Grant,
     /// All tasks queue for one lock
     Contend,
-    /// Each task checks whether the token of its lock is current
+    /// Each task checks whether its lock's fencing token is current
     Check,
 }
 

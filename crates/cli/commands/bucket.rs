@@ -26,37 +26,40 @@ pub(crate) struct BucketArgs {
 enum BucketCommand {
     /// Print the path of the last published run
     #[command(
-        after_help = "Exit codes: 0 it is printed, 5 nothing is published, or there is no such bucket."
+        after_help = "Exit codes: 0 printed, 5 nothing has been published or the bucket doesn't exist."
     )]
     Current {
-        /// The address that --publish gets
+        /// Location that you pass to --publish
         #[arg(value_name = "s3://BUCKET/PREFIX", value_parser = Address::parse)]
         address: Address,
     },
-    /// Remove abandoned runs, and old ones with --keep
+    /// Remove abandoned runs and, with --keep, older published runs
     Clean(CleanArgs),
 }
 
 #[derive(Debug, Args)]
 struct CleanArgs {
-    /// The address that --publish gets
+    /// Location that you pass to --publish
     #[arg(value_name = "s3://BUCKET/PREFIX", value_parser = Address::parse)]
     address: Address,
     /// Keep only this many published runs, including the current one [default: all]
     #[arg(long, value_name = "RUNS", value_parser = crate::values::count_in::<usize>(1..=RUNS_LISTED_MAX as u64))]
     keep: Option<usize>,
-    /// Only show what would be removed
+    /// Show what would be removed without removing it
     #[arg(long)]
     dry_run: bool,
 }
 
 const HELP: &str = "\
-palisade connects as the AWS CLI does: with AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID, AWS_PROFILE and so on. \
-If a policy demands encryption, set AWS_SERVER_SIDE_ENCRYPTION to AES256 or aws:kms, and perhaps AWS_SSE_KMS_KEY_ID.
+`palisade lock --publish` writes each run to PREFIX/runs/TOKEN. The pointer, PREFIX/current, identifies the last published \
+run.
 
-To repair a pointer, or to give it to another lock or cluster, first stop all jobs that publish there. Then name the last \
-whole run in a new pointer. Failed runs have the same kind of name, so look at its files. \
-Without runs/TOKEN, the next job starts from nothing.
+palisade connects the same way as the AWS CLI, using AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID, AWS_PROFILE and so on. \
+If a policy requires encryption, set AWS_SERVER_SIDE_ENCRYPTION to AES256 or aws:kms and, if needed, AWS_SSE_KMS_KEY_ID.
+
+To repair a pointer or reassign it to another lock or cluster, first stop all jobs that publish there. Then write a new \
+pointer to the last complete run, as shown below. Failed runs are named the same way, so check the run's files first. If you \
+omit runs/TOKEN, the next job starts from scratch.
 
   printf 'palisade-object 1 {\"writes\":1,\"marks\":[]}\\nruns/TOKEN\\n' |
     aws s3 cp - s3://BUCKET/PREFIX/current";

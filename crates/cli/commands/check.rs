@@ -19,24 +19,27 @@ use crate::values::{count, count_in};
 
 /// `palisade check`
 #[derive(Debug, Args)]
-#[command(after_help = "Exit codes: 0 current, 1 not current, 3 no response in time.")]
+#[command(after_help = "\
+A sequencer is the signed form of a fencing token. `palisade lock` passes it to its command in PALISADE_SEQUENCER.
+
+Exit codes: 0 current, 1 not current, 3 no response in time.")]
 pub(crate) struct CheckArgs {
-    /// Sequencer to check, or `-` to read it from stdin
+    /// Sequencer to verify, or `-` to read it from stdin
     #[arg(env = "PALISADE_SEQUENCER", hide_env_values = true)]
     pub(crate) sequencer: String,
-    /// Name of the lock that the sequencer must belong to
+    /// Require the sequencer to be for this lock
     #[arg(long)]
     pub(crate) lock: Option<String>,
-    /// Mode that the sequencer must have [default: any]
+    /// Require this lock mode [default: any]
     #[arg(long, value_enum)]
     mode: Option<ExpectedMode>,
-    /// Slot that the sequencer must belong to [default: any]
+    /// Require this slot [default: any]
     #[arg(long, value_parser = count::<u32>)]
     slot: Option<u32>,
-    /// Number of slots; the sequencer must belong to one of them [default: any]
+    /// Require one of the first CAPACITY slots [default: any]
     #[arg(long, value_parser = count_in::<u32>(1..=u64::from(u32::MAX)))]
     capacity: Option<u32>,
-    /// Fencing token that the sequencer must have [default: any]
+    /// Require this fencing token [default: any]
     #[arg(long, value_parser = count_in::<u64>(1..=TOKEN_MAX))]
     token: Option<u64>,
 }

@@ -11,7 +11,7 @@ use crate::failure::Failure;
 /// `palisade completions`
 #[derive(Debug, Args)]
 pub(crate) struct CompletionsArgs {
-    /// Shell that the script is for
+    /// Shell to generate the script for
     #[arg(value_enum)]
     pub(crate) shell: Shell,
 }

@@ -28,7 +28,7 @@ pub(crate) struct ShowArgs {
     /// Show where each value comes from: flag, environment or default
     #[arg(long)]
     pub(crate) origin: bool,
-    /// Command line without the program name; required arguments may be missing
+    /// Command line to inspect, without the leading palisade; required arguments may be omitted
     #[arg(last = true, value_name = "COMMAND LINE")]
     pub(crate) line: Vec<OsString>,
 }

@@ -26,18 +26,18 @@ use crate::locked::{self, EXIT_CODES, LockPlan, RunLockedArgs};
     after_long_help = ELECT_HELP
 )]
 pub(crate) struct ElectArgs {
-    /// Name of the election, which is a lock
+    /// Name of the election's lock
     pub(crate) name: String,
-    /// Text that others can read about this leader, for example its address (up to 4 KiB)
+    /// Text to publish about this leader, such as its address (up to 4 KiB)
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     pub(crate) value: String,
     /// Show each new leader until interrupted, instead of running a command
     #[arg(long, conflicts_with_all = ["value", "command"])]
     pub(crate) observe: bool,
-    /// With --observe, exit after showing this number of leaders
+    /// With --observe, exit after showing this many leaders
     #[arg(long, value_name = "LEADERS", requires = "observe", value_parser = crate::values::count::<u64>)]
     pub(crate) count: Option<u64>,
-    /// Campaign again and restart the command after losing the leadership [default: exit with 123]
+    /// After losing leadership, campaign again and restart the command [default: exit with 123]
     #[arg(long, conflicts_with = "observe")]
     pub(crate) restart: bool,
     #[command(flatten)]
@@ -53,15 +53,16 @@ pub(crate) struct ElectArgs {
 }
 
 const ELECT_HELP: &str = "\
-The leader runs the command, and the others wait. Environment, signals and exit codes are those of `palisade lock`. The \
-leader resigns when the command and all processes that it started have ended.
+The leader runs the command while the other candidates wait. The environment, signals and exit codes are the same as for \
+`palisade lock`. The leader resigns once the command and every process it started have exited.
 
-If the leader loses the leadership, it stops the command and exits with code 123. With --restart, it campaigns again and \
-starts the command again when it is elected. If the command ends on its own, palisade exits in both cases.
+A leader that loses leadership stops the command and exits with code 123. With --restart, it campaigns again instead, and \
+restarts the command when it is reelected. Either way, palisade exits if the command exits on its own.
 
-Send PALISADE_TOKEN to every resource with each write. A leader that was paused notices too late that there is a new one.
+Send the fencing token in PALISADE_TOKEN with every write to every resource, because a paused leader finds out too late that \
+it has been replaced.
 
---observe shows the leaders in order. It can miss one that led only for a moment.";
+--observe shows the leaders in order, but can miss one that led only briefly.";
 
 /// Runs `palisade elect`.
 ///

@@ -16,9 +16,9 @@ const SCHEMA: &str = "palisade.explain/1";
 
 /// `palisade explain`
 #[derive(Debug, Args)]
-#[command(after_help = "Exit codes: 0 explained, 5 there is no such name or code.")]
+#[command(after_help = "Exit codes: 0 explained, 5 no such name or code.")]
 pub(crate) struct ExplainArgs {
-    /// Error name such as LOCK_HELD, or exit code [default: list all error names]
+    /// Error name, such as LOCK_HELD, or exit code [default: list all error names]
     pub(crate) code: Option<String>,
 }
 

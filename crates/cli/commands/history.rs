@@ -26,10 +26,10 @@ use crate::output::{Output, span};
 pub(crate) struct HistoryArgs {
     /// Name of the lock
     pub(crate) name: String,
-    /// Maximum number of holds to show, the latest first
+    /// Maximum number of holds to show, newest first
     #[arg(long, default_value_t = 100, value_parser = crate::values::count::<u32>)]
     pub(crate) limit: u32,
-    /// Show only holds before this ID, which the previous page printed
+    /// Show only holds before this ID, taken from the previous page
     #[arg(long, value_name = "ID", default_value_t = 0, hide_default_value = true, value_parser = crate::values::count::<u64>)]
     pub(crate) before: u64,
     /// Read the history from this backup file [default: ask the running cluster]

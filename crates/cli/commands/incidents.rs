@@ -28,8 +28,8 @@ use crate::output::{Output, span};
 /// `palisade incidents`
 #[derive(Debug, Args)]
 #[command(after_help = "\
-An incident means that a holder lost its lock instead of releasing it, so it may have continued to work. If the \
-resource does not check tokens, late writes of this holder can overwrite those of the next one.")]
+An incident is recorded when a holder loses its lock instead of releasing it, which means it may have kept working. Unless \
+the resource checks fencing tokens, that holder's late writes can overwrite the next holder's data.")]
 pub(crate) struct IncidentsArgs {
     /// Show only locks with this prefix
     #[arg(default_value = "", hide_default_value = true)]
@@ -37,10 +37,10 @@ pub(crate) struct IncidentsArgs {
     /// Show only incidents after this time: 2h (ago), 2026-11-29 (UTC) or 2026-11-29T22:00:00Z
     #[arg(long, value_name = "TIME")]
     pub(crate) since: Option<Since>,
-    /// Maximum number of incidents to show, the latest first
+    /// Maximum number of incidents to show, newest first
     #[arg(long, default_value_t = 100, value_parser = crate::values::count::<u32>)]
     pub(crate) limit: u32,
-    /// Show only incidents before this ID, which the previous page printed
+    /// Show only incidents before this ID, taken from the previous page
     #[arg(long, value_name = "ID", default_value_t = 0, hide_default_value = true, value_parser = crate::values::count::<u64>)]
     pub(crate) before: u64,
     /// Read the incidents from this backup file [default: ask the running cluster]

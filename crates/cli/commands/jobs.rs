@@ -29,7 +29,7 @@ pub(crate) struct JobsArgs {
     /// Maximum number of jobs to list
     #[arg(long, default_value_t = 100, value_parser = crate::values::count_in::<u32>(1..=1_000_000))]
     limit: u32,
-    /// Delete this job with its schedule, keys and runs; a later start runs again, even with an old key
+    /// Delete this job, including its schedule, keys and runs; a later invocation runs again, even with an old key
     #[arg(long, value_name = "NAME", conflicts_with_all = ["search", "limit", "watch"])]
     delete: Option<String>,
     #[command(flatten)]

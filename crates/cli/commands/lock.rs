@@ -27,24 +27,25 @@ use crate::locked::{self, EXIT_CODES, LockPlan, OnceArgs, RunLockedArgs, names};
     after_long_help = LOCK_HELP
 )]
 pub(crate) struct LockArgs {
-    /// Name of the lock; write -- after several names
+    /// Name of the lock; if you give several, follow them with --
     #[arg(required = true, value_name = "NAME")]
     pub(crate) names: Vec<String>,
     /// Acquire the lock in shared mode
     ///
-    /// Shared holders that overlap in time have the same token, so use this mode for reads only.
+    /// Overlapping shared holders have the same fencing token, so use this mode only for reads.
     #[arg(short, long, conflicts_with_all = ["capacity", "slots"])]
     pub(crate) shared: bool,
-    /// Acquire the lock in exclusive mode, which is the default
+    /// Acquire the lock in exclusive mode (the default)
     #[arg(short = 'x', short_alias = 'e', long, conflicts_with = "shared", hide_short_help = true)]
     exclusive: bool,
-    /// Make the lock a semaphore with this many slots, each with its own tokens; must be the same for all its users
+    /// Use the lock as a semaphore with this many slots, each with its own fencing tokens; all clients must use the same number
     #[arg(long, value_name = "SLOTS", hide_short_help = true, value_parser = crate::values::count::<u32>)]
     pub(crate) capacity: Option<u32>,
     /// Number of slots to acquire [default: 1]
     #[arg(long, value_name = "SLOTS", requires = "capacity", hide_short_help = true, value_parser = crate::values::count::<u32>)]
     pub(crate) slots: Option<u32>,
-    /// Give the command the previous holder's checkpoint, and save its new checkpoint for the next holder (up to 4 KiB)
+    /// Pass the previous holder's checkpoint to the command, and save the command's new checkpoint for the next holder (up to 4
+    /// KiB)
     #[arg(
         long,
         conflicts_with_all = ["slots", "fence_command"],
@@ -55,7 +56,8 @@ pub(crate) struct LockArgs {
     pub(crate) checkpoint: bool,
     #[command(flatten)]
     once: OnceArgs,
-    /// Let the command write to $PALISADE_OUTPUT, which becomes current if it succeeds; see palisade bucket --help
+    /// Have the command write to $PALISADE_OUTPUT, and publish that output as the current run if it succeeds; see palisade bucket
+    /// --help
     #[arg(
         long,
         value_name = "s3://BUCKET/PREFIX",
@@ -65,15 +67,15 @@ pub(crate) struct LockArgs {
         hide_short_help = true
     )]
     publish: Option<Address>,
-    /// Text that others can read about this holder, for example its address (up to 4 KiB)
+    /// Text to publish about this holder, such as its address (up to 4 KiB)
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true, hide_short_help = true)]
     pub(crate) metadata: String,
-    /// Report the grant, or a lock that is busy, even if stderr isn't a terminal
+    /// Report when the lock is granted or busy, even if stderr isn't a terminal
     #[arg(long, env = "PALISADE_ANNOUNCE", value_parser = FalseyValueParser::new(), hide_short_help = true)]
     announce: bool,
     #[command(flatten)]
     pub(crate) run: RunLockedArgs,
-    /// Text to run with $SHELL -c, instead of a command
+    /// Shell code to run with $SHELL -c, instead of a command
     #[arg(
         short = 'c',
         long = "command",
@@ -89,30 +91,33 @@ pub(crate) struct LockArgs {
 }
 
 const LOCK_HELP: &str = "\
-Everything before -- belongs to palisade, so write -- before a command that contains one. Several locks are acquired together \
-or not at all. If stderr isn't a terminal, palisade prints only errors and warnings.
+palisade parses everything before the first --, so if your command contains a --, put another one in front of the command. \
+Multiple locks are acquired atomically: all or none. If stderr isn't a terminal, palisade prints only errors and warnings.
 
-The command gets its own process group, the terminal, and the signals sent to palisade. When the lock is lost or the local lease \
-ends, each of its processes gets SIGTERM and, after --kill-after, SIGKILL. Only the token stops writes that are already on their way.
+The command runs in its own process group, controls the terminal, and receives the signals sent to palisade. If the lock is \
+lost or the local lease ends, all of the command's processes receive SIGTERM, followed by SIGKILL after --kill-after. Only a \
+fencing token check can stop writes that are already in flight.
 
-When the command ends, its remaining processes get --kill-after to finish, and are then named and stopped. Daemons that \
-have called setsid keep running, without the lock, except with --publish or after a failure with --schedule or --once.
+When the command exits, any processes it leaves behind have --kill-after to finish, after which palisade lists and stops \
+them. Daemons that have called setsid keep running without the lock, unless you use --publish or the command fails under \
+--schedule or --once.
 
-Environment of the command:
-  PALISADE_LOCK             name of the lock
-  PALISADE_TOKEN            its fencing token
-  PALISADE_SLOT             number of the slot, from 0
-  PALISADE_HELD             all slots as JSON: lock, slot, token, sequencer
-  PALISADE_SEQUENCER        signed proof (a JWT); empty without a cluster key
-  PALISADE_SEQUENCER_FILE   private file with it; removed when the lock is lost
-  PALISADE_SESSION          ID of the session
-  PALISADE_CONTEXT          path of the context, if any
-  PALISADE_ENDPOINTS        addresses of the nodes
-  PALISADE_PREVIOUS_TOKEN   token of the previous holder, if remembered
-  PALISADE_PREVIOUS_ENDED   how its hold ended: released, expired, ...
-  PALISADE_CHECKPOINT_FILE  --checkpoint: read it, and write the new one here
+Environment variables set for the command:
+  PALISADE_LOCK             lock name
+  PALISADE_TOKEN            fencing token
+  PALISADE_SLOT             slot number, starting at 0
+  PALISADE_HELD             all held slots as JSON: lock, slot, token, sequencer
+  PALISADE_SEQUENCER        signed token (a JWT); empty without a cluster key
+  PALISADE_SEQUENCER_FILE   private file containing the sequencer; removed when
+                            the lock is lost
+  PALISADE_SESSION          session ID
+  PALISADE_CONTEXT          path to the context, if any
+  PALISADE_ENDPOINTS        node addresses
+  PALISADE_PREVIOUS_TOKEN   previous holder's token, if known
+  PALISADE_PREVIOUS_ENDED   how the previous hold ended: released, expired, ...
+  PALISADE_CHECKPOINT_FILE  --checkpoint: file to read and then overwrite
   PALISADE_PROGRESS_FILE    see --progress-timeout
-  PALISADE_IDEMPOTENCY_KEY  --schedule, --once: NAME:KEY, also in a repetition
+  PALISADE_IDEMPOTENCY_KEY  --schedule, --once: NAME:KEY, unchanged on a retry
   PALISADE_FENCE_CLIENT     see --fence-command; empty if unknown
   PALISADE_POSTGRES_HOLD    --fence postgres: palisade.hold, also in PGOPTIONS
   PALISADE_OUTPUT           --publish: s3:// path that this run writes to
@@ -120,10 +125,10 @@ Environment of the command:
   PALISADE_LOST_FD          pipe that closes when the lock is lost:
                             cat /dev/fd/$PALISADE_LOST_FD
   PALISADE_SAFE_UNTIL_BOOTTIME_NS
-                            end of the local lease by CLOCK_BOOTTIME; set once
+                            end of the local lease on CLOCK_BOOTTIME; set once
 
 Exit codes:
-  the code of the command, or 128+n if signal n ended it
+  the command's exit code, or 128+n if it was killed by signal n
   123  the lock was lost while the command ran
   124  the lock was not acquired in time (-E changes this code)
   125  palisade itself failed

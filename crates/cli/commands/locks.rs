@@ -17,7 +17,7 @@ pub(crate) struct LocksArgs {
     /// Show only locks with this prefix
     #[arg(default_value = "", hide_default_value = true)]
     pub(crate) prefix: String,
-    /// Maximum number of locks to list, from 1 to 1000
+    /// Maximum number of locks to list (1 to 1000)
     #[arg(long, default_value_t = 1_000, value_parser = crate::values::count::<u32>)]
     pub(crate) limit: u32,
     /// Show only locks whose names sort after NAME, to get the next page

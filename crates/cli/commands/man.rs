@@ -12,7 +12,7 @@ use crate::failure::Failure;
 /// `palisade man`
 #[derive(Debug, Args)]
 pub(crate) struct ManArgs {
-    /// Directory for the pages of all commands [default: print only the main page]
+    /// Write the pages for all commands to this directory [default: print only the main page]
     #[arg(long)]
     pub(crate) dir: Option<PathBuf>,
 }

@@ -28,18 +28,18 @@ use crate::output::{Output, table};
 /// `palisade restore`
 #[derive(Debug, Args)]
 #[command(after_help = "\
-A backup consists of items: settings, lock-delay rules, checkpoints and principals. For each item, the newest version \
-wins. So a restore doesn't undo later changes or removals in the running cluster, and you can always repeat it. It never \
-changes fencing tokens, and restores no sessions and no locks.
+A backup contains settings, lock-delay rules, checkpoints and principals. The newest version of each item wins, so a restore \
+never undoes later changes or removals in the running cluster, and it is always safe to rerun. A restore doesn't change \
+fencing tokens or bring back sessions or locks.
 
-Access tokens that were valid at the time of the backup work again, even if the lost cluster revoked them after the backup.
+Access tokens that were valid when the backup was taken become valid again, even if the lost cluster revoked them later.
 
-Exit codes: 0 restored, 1 a file or an item was refused, 2 not confirmed, 3 no response in time, 4 not an admin.")]
+Exit codes: 0 restored, 1 a file or an item was rejected, 2 not confirmed, 3 no response in time, 4 not an admin.")]
 pub(crate) struct RestoreArgs {
-    /// Files that `palisade backup` wrote, in any order, or - for stdin
+    /// Files written by `palisade backup`, in any order, or - for stdin
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Don't ask before restoring the backup of another cluster
+    /// Don't ask before restoring another cluster's backup
     #[arg(short, long)]
     yes: bool,
 }

@@ -23,53 +23,53 @@ use crate::values::{boolean, bytes, count, duration, trimmed};
 /// Arguments of `palisade serve`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Exit codes: 0 stopped by a signal, 1 failed (data or disk), 2 invalid settings or refused by the cluster, 3 an address is in use"
+    after_help = "Exit codes: 0 stopped by a signal, 1 data or disk error, 2 invalid settings or rejected by the cluster, 3 address in use."
 )]
 pub(crate) struct ServeArgs {
-    /// Name of this node; to replace a dead node, use its name and an empty --data-dir
+    /// Name of this node; to replace a dead node, reuse its name with an empty --data-dir
     #[arg(long, env = "PALISADE_NAME", value_parser = NodeName::new)]
     pub(crate) name: NodeName,
     /// Name of the cluster; must be the same on all nodes
     #[arg(long, env = "PALISADE_CLUSTER", default_value = "palisade", value_parser = ClusterName::new, hide_short_help = true)]
     pub(crate) cluster: ClusterName,
-    /// Initial members as name=host:port of the peer port, separated by commas; must be the same on all nodes
+    /// Initial members and their peer addresses, as comma-separated name=host:port; must be the same on all nodes
     #[arg(long, env = "PALISADE_MEMBERS", required_unless_present = "join", value_parser = members)]
     pub(crate) members: Vec<Members>,
-    /// Join a running cluster through these peer addresses, separated by commas, and never create one
+    /// Join a running cluster through these comma-separated peer addresses, and never bootstrap a new one
     #[arg(long, env = "PALISADE_JOIN", value_name = "HOST:PORT", value_delimiter = ',')]
     pub(crate) join: Vec<String>,
-    /// Address for clients (gRPC and HTTP)
+    /// Address to listen on for clients (gRPC and HTTP)
     #[arg(long, env = "PALISADE_LISTEN", value_parser = trimmed, default_value = "127.0.0.1:7170")]
     pub(crate) listen: String,
-    /// Address that the cluster gives to clients; needed behind NAT, or with 0.0.0.0 [default: --listen]
+    /// Address to advertise to clients; required behind NAT or when listening on 0.0.0.0 [default: --listen]
     #[arg(long, env = "PALISADE_ADVERTISE", value_parser = trimmed, hide_short_help = true)]
     pub(crate) advertise: Option<String>,
-    /// Address for other nodes; clients must not reach it
+    /// Address to listen on for peers; keep it unreachable for clients
     #[arg(long, env = "PALISADE_PEER_LISTEN", value_parser = trimmed, default_value = "127.0.0.1:7171")]
     pub(crate) peer_listen: String,
-    /// Address at which other nodes reach this one [default: its address in --members, or else --peer-listen]
+    /// Address to advertise to other nodes [default: this node's address in --members, or else --peer-listen]
     #[arg(long, env = "PALISADE_PEER_ADVERTISE", value_parser = trimmed, hide_short_help = true)]
     pub(crate) peer_advertise: Option<String>,
-    /// Promote a learner in place of a voter that has been unreachable for this time (at least 3s)
+    /// Promote a learner to replace a voter that has been unreachable for this long (at least 3s)
     #[arg(long, value_parser = duration, default_value = "10m", hide_short_help = true, help_heading = "Timing")]
     pub(crate) replace_after: Duration,
-    /// Start the tokens of a new cluster above this one; needed only if an earlier cluster's clock was ahead [default: the Unix
-    /// time in microseconds]
+    /// Start a new cluster's fencing tokens above this value; needed only if an earlier cluster's clock was ahead [default: the
+    /// Unix time in microseconds]
     #[arg(long, value_name = "TOKEN", value_parser = crate::values::count_in::<u64>(0..=TOKEN_BASE_MAX - 1), hide_short_help = true)]
     pub(crate) tokens_above: Option<u64>,
     /// Additional address for metrics and health checks
     #[arg(long, env = "PALISADE_METRICS_LISTEN", value_parser = trimmed, hide_short_help = true)]
     pub(crate) metrics_listen: Option<String>,
-    /// Folder for the log and the snapshots, on a local disk
+    /// Directory for the Raft log and snapshots, on a local disk
     #[arg(long, env = "PALISADE_DATA_DIR")]
     pub(crate) data_dir: PathBuf,
     /// Cluster key from `palisade key new`, the same on all nodes; required without --insecure
     #[arg(long, env = "PALISADE_KEY", value_name = "FILE", value_parser = OsStringValueParser::new().try_map(files::lasting))]
     pub(crate) key: Option<PathBuf>,
-    /// Turn off TLS and access tokens, so that everyone who can reach this node controls the cluster
+    /// Disable TLS and access tokens; anyone who can reach this node controls the cluster
     #[arg(long, env = "PALISADE_INSECURE", value_parser = boolean, hide_short_help = true)]
     pub(crate) insecure: bool,
-    /// Additional DNS names and IP addresses for the certificate of the client port, separated by commas
+    /// Additional comma-separated DNS names and IP addresses for the client port's certificate
     #[arg(
         long,
         env = "PALISADE_TLS_NAMES",
@@ -79,7 +79,7 @@ pub(crate) struct ServeArgs {
         help_heading = "Certificates"
     )]
     pub(crate) tls_names: Vec<String>,
-    /// Folder with tls.crt, tls.key and ca.crt for the client port [default: derive them from --key]
+    /// Directory containing tls.crt, tls.key and ca.crt for the client port [default: derived from --key]
     #[arg(
         long,
         env = "PALISADE_TLS",
@@ -88,7 +88,7 @@ pub(crate) struct ServeArgs {
         help_heading = "Certificates"
     )]
     pub(crate) tls: Option<PathBuf>,
-    /// Folder with tls.crt, tls.key and ca.crt for the peer port [default: derive them from --key]
+    /// Directory containing tls.crt, tls.key and ca.crt for the peer port [default: derived from --key]
     #[arg(
         long,
         env = "PALISADE_PEER_TLS",
@@ -97,38 +97,39 @@ pub(crate) struct ServeArgs {
         help_heading = "Certificates"
     )]
     pub(crate) peer_tls: Option<PathBuf>,
-    /// Write a line of JSON to stderr for each change and each refusal
+    /// Log each change and each denied request to stderr as a line of JSON
     #[arg(long, env = "PALISADE_AUDIT", value_parser = boolean, hide_short_help = true)]
     pub(crate) audit: bool,
-    /// Interval between heartbeats of the leader; at most 1s
+    /// Interval between leader heartbeats (at most 1s)
     #[arg(long, value_parser = duration, default_value = "75ms", hide_short_help = true, help_heading = "Timing")]
     pub(crate) heartbeat: Duration,
-    /// Shortest random wait between the end of a silent leader's lease and an election
+    /// Minimum random wait before an election, counted from the end of an unresponsive leader's lease
     #[arg(long, value_parser = duration, default_value = "150ms", hide_short_help = true, help_heading = "Timing")]
     pub(crate) election_min: Duration,
-    /// Longest random wait before an election, and the leader's lease; a failed leader is replaced within about twice this
-    /// time; at most 10s
+    /// Maximum random wait before an election, and the length of the leader's lease (at most 10s); failover completes within
+    /// about twice this time
     #[arg(long, value_parser = duration, default_value = "300ms", hide_short_help = true, help_heading = "Timing")]
     pub(crate) election_max: Duration,
-    /// Raise the cluster version when all nodes have supported a newer one for this time
+    /// Raise the cluster version once all nodes have supported a newer one for this long
     #[arg(long, env = "PALISADE_UPGRADE_AFTER", value_parser = duration, default_value = "1h", hide_short_help = true, help_heading = "Timing")]
     pub(crate) upgrade_after: Duration,
-    /// Storage engine of the log, segments or sled; can only be chosen for a new data folder [default: segments]
+    /// Storage engine for the Raft log, segments or sled; can be chosen only for a new data directory [default: segments]
     #[arg(long, env = "PALISADE_STORAGE", hide_short_help = true, help_heading = "Storage")]
     pub(crate) storage: Option<EngineKind>,
-    /// Number of log entries after which a node takes a snapshot
+    /// Number of log entries between snapshots
     #[arg(long, default_value_t = 500_000, value_parser = count::<u64>, hide_short_help = true, help_heading = "Storage")]
     pub(crate) snapshot_count: u64,
-    /// Number of log entries to keep although a snapshot covers them, so that slow followers can catch up
+    /// Number of log entries to keep from before the latest snapshot, so that slow followers can catch up
     #[arg(long, default_value_t = 200_000, value_parser = count::<u64>, hide_short_help = true, help_heading = "Storage")]
     pub(crate) snapshot_catchup_entries: u64,
-    /// Maximum number of watches and floor watches; further ones fail with LIMIT_REACHED
+    /// Maximum number of watches, including token floor watches; additional ones fail with LIMIT_REACHED
     #[arg(long, default_value_t = WatchLimits::default().streams_max, value_parser = count::<usize>, hide_short_help = true, help_heading = "Watching")]
     pub(crate) watches_max: usize,
-    /// Number of events (about 300 bytes each) to keep for watchers that reconnect; older positions get a snapshot
+    /// Number of events (about 300 bytes each) to keep for watchers that reconnect; a watcher that is further behind receives a
+    /// snapshot
     #[arg(long, default_value_t = WatchLimits::default().history_max, value_parser = count::<usize>, hide_short_help = true, help_heading = "Watching")]
     pub(crate) watch_history: usize,
-    /// Maximum number of undelivered events for one watcher; beyond it, the watch ends with WATCH_TOO_SLOW
+    /// Maximum number of undelivered events per watcher; exceeding it ends the watch with WATCH_TOO_SLOW
     #[arg(long, default_value_t = WatchLimits::default().buffer_max, value_parser = count::<usize>, hide_short_help = true, help_heading = "Watching")]
     pub(crate) watch_buffer: usize,
     #[command(flatten)]
@@ -139,46 +140,47 @@ pub(crate) struct ServeArgs {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Limits")]
 pub(crate) struct LimitArgs {
-    /// Maximum number of client connections; lowered if the process may not open enough files
+    /// Maximum number of client connections; reduced if the open file limit is too low
     #[arg(long, env = "PALISADE_CONNECTIONS_MAX", default_value_t = ApiLimits::default().connections_max, value_parser = count::<usize>, hide_short_help = true)]
     connections_max: usize,
-    /// Maximum number of session streams (the gRPC streams with clients' requests), including running unary calls; further
-    /// ones fail with RESOURCE_EXHAUSTED
+    /// Maximum number of session streams (the gRPC streams that carry client requests), counting in-flight unary calls;
+    /// additional ones fail with RESOURCE_EXHAUSTED
     #[arg(long, env = "PALISADE_STREAMS_MAX", default_value_t = ApiLimits::default().streams_max, value_parser = count::<usize>, hide_short_help = true)]
     streams_max: usize,
-    /// Maximum number of running unary gRPC and HTTP calls, including those that wait for a lock; further ones fail with OVERLOADED
+    /// Maximum number of in-flight unary gRPC and HTTP calls, including calls waiting for a lock; additional ones fail with
+    /// OVERLOADED
     #[arg(long, env = "PALISADE_CALLS_MAX", default_value_t = ApiLimits::default().calls_max, value_parser = count::<usize>, hide_short_help = true)]
     calls_max: usize,
-    /// Maximum number of unanswered requests on one stream, not counting those that wait for a lock; beyond it, the node
-    /// ends the stream
+    /// Maximum number of in-flight requests per stream, excluding requests waiting for a lock; exceeding it closes the stream
     #[arg(long, env = "PALISADE_STREAM_REQUESTS_MAX", default_value_t = ApiLimits::default().stream_requests_max, value_parser = count::<u32>, hide_short_help = true)]
     stream_requests_max: u32,
-    /// Maximum number of requests in one frame (one message of a session stream); beyond it, the node ends the stream
+    /// Maximum number of requests per frame (one message on a session stream); exceeding it closes the stream
     #[arg(long, env = "PALISADE_FRAME_REQUESTS_MAX", default_value_t = ApiLimits::default().frame_requests_max, value_parser = count::<usize>, hide_short_help = true)]
     frame_requests_max: usize,
-    /// Maximum size of a gRPC message from a client in bytes; larger ones fail with OUT_OF_RANGE
+    /// Maximum size in bytes of a client's gRPC message; larger ones fail with OUT_OF_RANGE
     #[arg(long, env = "PALISADE_MESSAGE_BYTES_MAX", default_value_t = ApiLimits::default().message_bytes_max, value_parser = bytes::<usize>, hide_short_help = true)]
     message_bytes_max: usize,
-    /// Maximum size of an HTTP body in bytes, without the releases of a batch; larger ones fail with TOO_LARGE
+    /// Maximum size in bytes of an HTTP body, excluding the releases in a batch; larger ones fail with TOO_LARGE
     #[arg(long, env = "PALISADE_BODY_BYTES_MAX", default_value_t = ApiLimits::default().body_bytes_max, value_parser = bytes::<usize>, hide_short_help = true)]
     body_bytes_max: usize,
-    /// Maximum number of sequencers in one check; larger checks fail with BAD_ARGUMENT
+    /// Maximum number of sequencers per check request; larger requests fail with BAD_ARGUMENT
     #[arg(long, env = "PALISADE_CHECK_ITEMS_MAX", default_value_t = ApiLimits::default().check_items_max, value_parser = count::<usize>, hide_short_help = true)]
     check_items_max: usize,
-    /// Maximum number of sequencers being verified and token floors being signed at once, without cached ones; further ones
+    /// Maximum number of concurrent sequencer verifications and token floor signatures, excluding cache hits; additional ones
     /// fail with OVERLOADED
     #[arg(long, env = "PALISADE_VERIFICATIONS_MAX", default_value_t = ApiLimits::default().verifications_max, value_parser = count::<usize>, hide_short_help = true)]
     verifications_max: usize,
-    /// Maximum number of requests per second from one address; further ones fail with RATE_LIMITED; 0 means no limit
+    /// Rate limit for each client address in requests per second, or 0 for no limit; additional requests fail with RATE_LIMITED
     ///
-    /// Each request of a batch counts, but keepalives on streams don't. Polls are counted separately, and so are releases above
+    /// Each request in a batch counts, but keepalives on streams don't. Polls have a separate budget, as do releases that exceed
     /// the limit.
     #[arg(long, env = "PALISADE_CLIENT_REQUESTS_PER_SECOND", default_value_t = ApiLimits::default().client_requests_per_second, value_parser = count::<u32>, hide_short_help = true)]
     client_requests_per_second: u32,
-    /// Maximum number of rejection reports per second from one address; further ones fail with RATE_LIMITED; 0 means no limit
+    /// Rate limit for each client address in rejection reports per second, or 0 for no limit; additional reports fail with
+    /// RATE_LIMITED
     #[arg(long, env = "PALISADE_REPORTS_PER_SECOND", default_value_t = ApiLimits::default().reports_per_second, value_parser = count::<u32>, hide_short_help = true)]
     reports_per_second: u32,
-    /// Number of rejections of one stale holder by one resource within 10 s that count as a storm
+    /// Report a rejection storm when one resource rejects the same stale holder this many times within 10 s
     #[arg(long, env = "PALISADE_STORM_REJECTIONS", default_value_t = RejectionLimits::default().storm_rejections, value_parser = count::<u64>, hide_short_help = true)]
     storm_rejections: u64,
 }

@@ -20,8 +20,8 @@ const COLUMNS: Columns = Columns {
 /// `palisade sessions`
 #[derive(Debug, Args)]
 #[command(after_help = "\
-PAUSE is the longest pause of the client's process. LEFT is the least time that was left of its local lease \
-when it sent a keepalive. A small value means that the client almost had to stop working.
+PAUSE is the client process's longest pause. LEFT is the shortest time that remained on its local lease when it sent a \
+keepalive; a small value means that the client nearly had to stop working.
 
 Exit codes: 0 listed, 3 no response in time.")]
 pub(crate) struct SessionsArgs {
@@ -31,7 +31,7 @@ pub(crate) struct SessionsArgs {
     /// Maximum number of sessions to list
     #[arg(long, default_value_t = 1_000, value_parser = crate::values::count::<u32>)]
     pub(crate) limit: u32,
-    /// Show only sessions after this ID, which the previous page printed
+    /// Show only sessions after this ID, taken from the previous page
     #[arg(long, value_name = "SESSION", default_value_t = 0, hide_default_value = true, value_parser = crate::values::count::<u64>)]
     pub(crate) after: u64,
     #[command(flatten)]

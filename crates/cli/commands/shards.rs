@@ -38,34 +38,35 @@ const PROGRESS_CHECK_MAX: Duration = Duration::from_secs(1);
     after_long_help = HELP
 )]
 pub(crate) struct ShardsArgs {
-    /// Name of the group; it uses the locks GROUP/members and GROUP/shards
+    /// Name of the group, which uses the locks GROUP/members and GROUP/shards
     group: String,
     /// Number of shards (1 to 10000); must be the same for all members
     #[arg(long, value_name = "SHARDS", value_parser = crate::values::count_in::<u32>(1..=u64::from(CAPACITY_MAX)))]
     count: u32,
-    /// Lose all shards if the cluster can't reach this process for this time (2s to 24h)
+    /// Lease TTL; all shards are lost after this long without cluster contact (2s to 24h)
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "10s")]
     ttl: Duration,
     #[command(flatten)]
     database: FenceArg,
-    /// After a crash, keep the shards without an owner for this time (0s to 60s) [default: the cluster's setting]
+    /// After a crash, leave the shards unassigned for this long (0s to 60s) [default: the cluster setting]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     lock_delay: Option<Duration>,
     /// Time between SIGTERM and SIGKILL when a command must give up its shard
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "5s")]
     kill_after: Duration,
-    /// Send SIGTERM and other signals only to the first process, so that it can let its workers finish
+    /// Send SIGTERM and other signals only to the command's main process, so that it can let its workers finish
     ///
-    /// The others get SIGTERM when it has ended. If a shard moves or is lost, all get SIGKILL after --kill-after.
+    /// The other processes receive SIGTERM once it exits. If a shard moves or is lost, all of them receive SIGKILL after
+    /// --kill-after.
     #[arg(long, hide_short_help = true)]
     signal_first_only: bool,
-    /// Stop a command if it doesn't touch $PALISADE_PROGRESS_FILE for this time (1s to 30d) [default: no limit]
+    /// Stop a command that hasn't touched $PALISADE_PROGRESS_FILE for this long (1s to 30d) [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = progress_timeout)]
     progress_timeout: Option<Duration>,
-    /// Name shown as the owner [default: host name and process ID]
+    /// Name to show as the owner [default: host name and process ID]
     #[arg(long, value_name = "NAME", env = "PALISADE_CLIENT_NAME")]
     client_name: Option<String>,
-    /// Command to run for each shard and its arguments, without a shell
+    /// Command and arguments to run for each shard, without a shell
     #[arg(trailing_var_arg = true, required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
 }
@@ -77,22 +78,26 @@ fn progress_timeout(text: &str) -> Result<Duration, String> {
 }
 
 const HELP: &str = "\
-Start the same command on several machines. The members share the shards evenly, and each runs one process for each of its \
-shards. If a shard moves or is lost, its processes get SIGTERM and, after --kill-after, SIGKILL. If a command ends on its \
-own, its shard is released, and the member acquires one again after 1 s. A member that has lost its lease joins again. \
-If all commands of a member keep failing, it leaves its shards to the others for 30 s to 5 min.
+Run the same command line on several machines. These members divide the shards evenly among themselves, and each runs one \
+process per shard that it owns. If a shard moves or is lost, its processes receive SIGTERM, followed by SIGKILL after \
+--kill-after.
 
-SIGTERM and Ctrl-C hand all shards over, without a lock-delay.
+If a command exits on its own, the member releases that shard and acquires one again after 1 s. If all of a member's \
+commands keep failing, it leaves its shards to the other members for 30 s to 5 min. A member that loses its lease rejoins \
+the group.
 
-The command gets the variables of `palisade lock`, and no standard input:
-  PALISADE_SLOT           number of the shard, from 0
-  PALISADE_TOKEN          fencing token; compare it only within one shard
+On SIGTERM or Ctrl-C, a member hands over all its shards without a lock-delay.
+
+The command has no standard input. It receives the same environment variables as under `palisade lock`, including:
+
+  PALISADE_SLOT           shard number, starting at 0
+  PALISADE_TOKEN          fencing token; comparable only within one shard
   PALISADE_SHARD_COUNT    value of --count
   PALISADE_PROGRESS_FILE  with --progress-timeout: touch it to report progress
 
 Exit codes:
-  0    the member has left after a signal
-  125  palisade itself failed, for example if the group has another count
+  0    the member left the group after a signal
+  125  palisade itself failed, for example because --count doesn't match
   126  the command could not be executed
   127  the command was not found";
 

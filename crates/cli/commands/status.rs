@@ -23,15 +23,15 @@ use crate::output::{Output, Tone, span};
 /// `palisade status`
 #[derive(Debug, Args)]
 #[command(after_help = "\
-`palisade doctor` also checks disks, clocks and limits.
+To check disks, clocks and limits as well, run `palisade doctor`.
 
-Exit codes: 0 healthy or degraded, 1 no quorum or starting, 3 no response in time. \
-With --wait-ready, a degraded cluster also gives exit code 1.")]
+Exit codes: 0 healthy or degraded, 1 no quorum or starting, 3 no response in time. With --wait-ready, a degraded cluster \
+also returns 1.")]
 pub(crate) struct StatusArgs {
-    /// Show only what the contacted node knows itself; works without a quorum
+    /// Show only the contacted node's own view; works without a quorum
     #[arg(long)]
     pub(crate) local: bool,
-    /// Wait until all voters are ready (with --local: the contacted node), for at most --timeout
+    /// Wait up to --timeout for all voters to be ready (with --local, only the contacted node)
     #[arg(long)]
     pub(crate) wait_ready: bool,
     #[command(flatten)]

@@ -21,30 +21,30 @@ use crate::failure::Failure;
 /// `palisade watch`
 #[derive(Debug, Args)]
 #[command(after_long_help = "\
-Each line is an event. With -o json, each line is a message of the API's `watch`.
+Prints one event per line. With -o json, each line is a message from the API's `watch` call.
 
-To resume a watch, pass the last log index that you saw to --from. The index is the second column of each line. If you \
-pass INCARNATION:INDEX, the watch also notices if the cluster was bootstrapped again, which starts a new log. The \
-output of -o json contains the incarnation.
+To resume a watch, pass the last log index that you saw (the second column) to --from. If you pass INCARNATION:INDEX, the \
+watch also detects whether the cluster has been bootstrapped again, which starts a new log. The incarnation is included in \
+the -o json output.
 
-If a node fails, the watch continues at another one and misses no events. If the other node doesn't have all events \
-any longer, the watch reports this and prints the current state.
+If a node fails, the watch continues on another node without missing events. If that node no longer has all the events, the \
+watch says so and prints the current state.
 
 Exit codes: 0 printed --count events, 3 no node responded within --timeout.")]
 pub(crate) struct WatchArgs {
     /// Name of the lock
     #[arg(required_unless_present = "prefix", conflicts_with = "prefix")]
     pub(crate) name: Option<String>,
-    /// Watch all locks with this prefix; an empty prefix means all locks
+    /// Watch all locks with this prefix; an empty prefix matches all locks
     #[arg(long)]
     pub(crate) prefix: Option<String>,
-    /// Continue after this position, INDEX or INCARNATION:INDEX; 0 starts with the oldest known event [default: now]
+    /// Resume after this position, INDEX or INCARNATION:INDEX; 0 starts at the oldest known event [default: now]
     #[arg(long, value_name = "POSITION", conflicts_with = "snapshot")]
     pub(crate) from: Option<FromPosition>,
     /// Print the current state first
     #[arg(long)]
     pub(crate) snapshot: bool,
-    /// Exit after this number of events
+    /// Exit after this many events
     #[arg(long, value_name = "EVENTS", value_parser = crate::values::count::<u64>)]
     pub(crate) count: Option<u64>,
 }

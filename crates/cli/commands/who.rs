@@ -17,7 +17,7 @@ use crate::failure::Failure;
 #[derive(Debug, Args)]
 #[command(after_help = "Exit codes: 0 held, 1 not held, 3 no response in time.")]
 pub(crate) struct WhoArgs {
-    /// Name of the lock, or of a group of `palisade shards`
+    /// Name of the lock or `palisade shards` group
     pub(crate) name: String,
     #[command(flatten)]
     pub(crate) repeat: RepeatArgs,

@@ -16,14 +16,14 @@ use crate::output::Output;
 /// The commands that only the earlier release has shown in its help.
 #[derive(Debug, Subcommand)]
 pub(crate) enum EarlierCommand {
-    /// Change the data directory of a stopped node
+    /// Modify a stopped node's data directory
     #[command(subcommand, hide = true)]
     Storage(StorageCommand),
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum StorageCommand {
-    /// Store the log with another engine
+    /// Convert the log to another storage engine
     #[command(
         after_help = "Exit codes: 0 converted or unchanged, 1 the log is in use, damaged or not writable, 5 there is no log."
     )]
@@ -31,7 +31,7 @@ pub(crate) enum StorageCommand {
         /// Data directory of the node
         #[arg(long, env = "PALISADE_DATA_DIR")]
         data_dir: PathBuf,
-        /// The new engine: segments or sled
+        /// New storage engine: segments or sled
         #[arg(long)]
         to: EngineKind,
     },

@@ -16,7 +16,7 @@ use crate::output::Output;
 /// Options of commands that can repeat.
 #[derive(Debug, Args)]
 pub(crate) struct RepeatArgs {
-    /// Repeat until interrupted, every second or at this interval
+    /// Refresh every second, or at this interval, until interrupted
     #[arg(long, value_name = "INTERVAL", num_args = 0..=1, default_missing_value = "1s", value_parser = duration)]
     pub(crate) watch: Option<Duration>,
 }

@@ -6,15 +6,16 @@ use clap::{Arg, ArgAction, Command};
 use super::{WIDTH, heading};
 
 /// All visible commands, in the order of the help.
-const GROUPS: [(&str, &[&str]); 6] = [
-    ("Use locks", &["lock", "elect", "shards", "fence", "bucket", "context"]),
+const GROUPS: [(&str, &[&str]); 7] = [
+    ("Use locks", &["lock", "check", "elect", "context"]),
+    ("Run a cluster", &["dev", "key", "serve", "doctor", "bench"]),
     (
         "Inspect locks",
-        &["status", "locks", "jobs", "who", "why", "watch", "history", "incidents", "sessions", "top"],
+        &["status", "locks", "who", "why", "watch", "history", "incidents", "sessions", "top"],
     ),
-    ("Test your fencing", &["demo", "check", "conform", "drill"]),
-    ("Run a cluster", &["dev", "key", "serve", "doctor", "bench"]),
     ("Administer a cluster", &["access", "admin", "backup", "restore", "config"]),
+    ("Test your fencing", &["demo", "conform", "drill"]),
+    ("Integrations", &["fence", "bucket", "jobs", "shards"]),
     ("Tools", &["explain", "completions", "man", "help"]),
 ];
 
@@ -48,7 +49,7 @@ fn describe_group(program: &Command, title: &str, names: &[&str]) -> String {
         let about = match program.find_subcommand(name).and_then(Command::get_about) {
             Some(about) => about.to_string(),
             // This is the `help` command, which doesn't exist yet. Clap adds it only when it parses the arguments.
-            None => "Print the help of a command or topic".to_owned(),
+            None => "Print help for a command or topic".to_owned(),
         };
         format!("\n  {literal}{name:11}{literal:#}  {about}")
     });

@@ -20,19 +20,20 @@ pub(super) const DETAIL_BYTES_MAX: usize = 100;
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("key").conflicts_with_all(["checkpoint", "fence_command"]).requires("job"))]
 pub(crate) struct OnceArgs {
-    /// Run the command once for each time of this cron expression, and report a missing run; your scheduler still starts it
+    /// Run once per time in this cron expression, and report missed runs; your scheduler still starts the command
     ///
-    /// Give five fields, such as '30 4 * * 1-5', or @daily and the like. The time zone is that of TZ or of the machine, unless
-    /// the expression names one: 'CRON_TZ=Europe/Berlin 30 4 * * *'.
+    /// Use five fields, such as '30 4 * * 1-5', or a shorthand such as @daily. The time zone comes from TZ or the machine, unless
+    /// the expression specifies one: 'CRON_TZ=Europe/Berlin 30 4 * * *'.
     #[arg(long, value_name = "CRON", group = "key", value_parser = CronSchedule::parse)]
     schedule: Option<CronSchedule>,
-    /// With --schedule, the job is late if no run has begun this long after its time
+    /// With --schedule, report the job as late if no run has started this long after the scheduled time
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "10m", requires = "schedule", conflicts_with = "once", hide_short_help = true)]
     grace: Duration,
-    /// Skip the command if it has already succeeded with this key, for example a file name (up to 100 bytes)
+    /// Skip the command if it has already succeeded with this key, such as a file name (up to 100 bytes)
     #[arg(long, value_name = "KEY", group = "key", value_parser = key)]
     once: Option<String>,
-    /// From now on, let this job also keep keys without a year, such as orders-17.csv [default: forget them, because they can recur]
+    /// From now on, make this job also remember keys that contain no year, such as orders-17.csv [default: forget them
+    /// eventually, because they can recur]
     #[arg(long, requires = "key", hide_short_help = true)]
     keep_keys: bool,
 }

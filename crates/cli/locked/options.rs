@@ -12,41 +12,44 @@ use crate::postgres::FenceArg;
 
 /// Exit codes, for the short help.
 pub(crate) const EXIT_CODES: &str = "\
-Exit codes: those of the command; 123 lock lost, 124 not acquired in time, 125 palisade failed, \
-126 command not executable, 127 command not found, 128+n command ended by signal n";
+Exit codes: the command's own, or 123 lock lost, 124 not acquired in time, 125 palisade failed, 126 command not executable, \
+127 command not found, 128+n command killed by signal n";
 
 /// Options of `palisade lock` and `palisade elect`.
 #[derive(Debug, Args)]
 pub(crate) struct RunLockedArgs {
-    /// Give up after this time, such as 30, 30s or 1m30s; 0 means don't wait [default: wait forever]
+    /// Give up after this long, such as 30, 30s or 1m30s; 0 means don't wait [default: wait forever]
     ///
-    /// With this option, palisade also waits for a cluster that is down.
+    /// With this option, palisade also keeps waiting while the cluster is down.
     #[arg(short, long, value_name = "DURATION", value_parser = seconds_or_duration, conflicts_with = "nonblock")]
     pub(crate) wait: Option<Duration>,
     /// Fail immediately if the lock is not free
     #[arg(short, long, aliases = ["nb", "nonblocking"])]
     pub(crate) nonblock: bool,
-    /// Exit code if the lock was not acquired in time
+    /// Exit code to return if the lock isn't acquired in time
     #[arg(short = 'E', long, value_name = "CODE", default_value_t = Exit::NOT_ACQUIRED.code(), hide_short_help = true, value_parser = crate::values::count::<u8>)]
     pub(crate) conflict_exit_code: u8,
-    /// Lose the lock if the cluster can't reach this process for this time (2s to 24h)
+    /// Lease TTL; the lock is lost after this long without cluster contact (2s to 24h)
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "10s")]
     pub(crate) ttl: Duration,
     #[command(flatten)]
     pub(crate) database: FenceArg,
-    /// After a crash, keep the lock unavailable for this time (0s to 60s) [default: the cluster's setting]
+    /// After a crash, keep the lock unavailable for this long (0s to 60s) [default: the cluster setting]
     ///
-    /// Without a fence, choose at least --kill-after. Otherwise the next holder can start while the old command is still ending.
+    /// If your resource doesn't check fencing tokens, set this to at least --kill-after. Otherwise, the next holder can start
+    /// while the old command is still shutting down.
     #[arg(long, value_name = "DURATION", value_parser = duration, hide_short_help = true)]
     pub(crate) lock_delay: Option<Duration>,
-    /// Resources that check tokens; the lock-delay ends early once all have confirmed that they reject this holder's token
+    /// Resources that check fencing tokens; the lock-delay ends early once all of them confirm that they reject this holder's
+    /// token
     ///
-    /// Name all resources that the lock protects, separated by commas.
+    /// List every resource that the lock protects, separated by commas.
     #[arg(long, value_name = "RESOURCE", value_delimiter = ',', hide_short_help = true)]
     pub(crate) fenced_by: Vec<String>,
-    /// Shell command that stops an earlier holder, whose name is in $PALISADE_FENCE_CLIENT; if it fails, the command doesn't start
+    /// Shell command that stops the earlier holder named in $PALISADE_FENCE_CLIENT; if it fails, your command doesn't start
     ///
-    /// It runs once for each earlier holder that may still be running. At the first use of the lock, it runs with an empty name.
+    /// It runs once for each earlier holder that may still be running. The first time the lock is used, it runs with an empty
+    /// name.
     #[arg(
         long,
         value_name = "TEXT",
@@ -57,29 +60,29 @@ pub(crate) struct RunLockedArgs {
         help_heading = "Command"
     )]
     pub(crate) fence_command: Option<OsString>,
-    /// Time after which a fencing command counts as failed
+    /// Treat --fence-command as failed if it takes longer than this
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "60s", requires = "fence_command", hide_short_help = true, help_heading = "Command")]
     pub(crate) fence_timeout: Duration,
-    /// Stop the command after this time (1s to 30d) [default: no limit]
+    /// Stop the command after this long (1s to 30d) [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = duration, hide_short_help = true, help_heading = "Command")]
     pub(crate) hold_max: Option<Duration>,
-    /// Stop the command if it doesn't touch $PALISADE_PROGRESS_FILE for this time [default: no limit]
+    /// Stop the command if it hasn't touched $PALISADE_PROGRESS_FILE for this long [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = duration, requires = "job", hide_short_help = true, help_heading = "Command")]
     pub(crate) progress_timeout: Option<Duration>,
-    /// Time between SIGTERM and SIGKILL when the command must be stopped
+    /// Time between SIGTERM and SIGKILL when stopping the command
     ///
-    /// Under `lock`, processes that outlive the command first get the same time to finish.
+    /// With `lock`, processes that outlive the command also have this long to finish before they are stopped.
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "5s", hide_short_help = true, help_heading = "Command")]
     pub(crate) kill_after: Duration,
-    /// Send SIGTERM and other signals only to the first process, so that it can let its workers finish
+    /// Send SIGTERM and other signals only to the command's main process, so that it can let its workers finish
     ///
-    /// The others get SIGTERM when it has ended. If the lock is lost, all get SIGKILL after --kill-after.
+    /// The other processes receive SIGTERM once it exits. If the lock is lost, all of them receive SIGKILL after --kill-after.
     #[arg(long, hide_short_help = true, help_heading = "Command")]
     pub(crate) signal_first_only: bool,
-    /// Run the command in the process group of palisade; its child processes are then not stopped
+    /// Run the command in palisade's own process group; palisade then doesn't stop the command's child processes
     #[arg(long, hide_short_help = true, help_heading = "Command")]
     pub(crate) foreground: bool,
-    /// Name shown as the holder [default: host name and process ID]
+    /// Name to show as the holder [default: host name and process ID]
     #[arg(long, value_name = "NAME", env = "PALISADE_CLIENT_NAME", hide_short_help = true)]
     pub(crate) client_name: Option<String>,
 }

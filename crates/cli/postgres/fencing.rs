@@ -42,13 +42,13 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The option `--fence`, and those that belong to it.
 #[derive(Debug, Args)]
 pub(crate) struct FenceArg {
-    /// Give the token to each database connection of the command; see palisade fence --help
+    /// Pass the fencing token to the command's database connections; see palisade fence --help
     #[arg(long, value_name = "STORE", value_enum)]
     pub(crate) fence: Option<Store>,
-    /// Further database that the command writes to, as a name or a URL; can be repeated
+    /// Additional database that the command writes to, as a name or URL; can be repeated
     #[arg(long, value_name = "DATABASE", requires = "fence", hide_short_help = true)]
     fence_also: Vec<String>,
-    /// Give the token to JDBC too; each JVM then prints a line about JAVA_TOOL_OPTIONS
+    /// Pass the token to JDBC connections too; each JVM then prints a line about JAVA_TOOL_OPTIONS
     #[arg(long, requires = "fence", hide_short_help = true)]
     fence_jdbc: bool,
 }

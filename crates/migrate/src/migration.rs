@@ -11,19 +11,19 @@ use clap::Parser;
 
 use crate::{convert, read, write};
 
-/// Convert the data directories of a stopped cluster of the release 6f68d71
+/// Convert a stopped cluster's data directories from release 6f68d71
 #[derive(Debug, Parser)]
 #[command(
     max_term_width = 80,
     help_template = "{about}\n\n{before-help}{usage-heading} {usage}\n\n{all-args}{after-help}",
     before_help = "Example:\n  palisade-migrate --out converted old/n1 old/n2 old/n3",
-    after_help = "The old directories stay unchanged. Never start the old nodes again after a new one has run."
+    after_help = "The old directories are left unchanged. Once a new node has run, never start the old nodes again."
 )]
 struct Arguments {
-    /// New folder for the cluster key, and a data directory for each node
+    /// New directory for the cluster key and each node's converted data directory
     #[arg(long, value_name = "FOLDER")]
     out: PathBuf,
-    /// The old data directories of all nodes; a majority is enough if the others are lost
+    /// Old data directories of all nodes; a majority is enough if the others are lost
     #[arg(required = true, value_name = "DATA_DIR")]
     directories: Vec<PathBuf>,
 }

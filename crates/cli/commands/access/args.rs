@@ -12,17 +12,19 @@ use crate::values::{bytes, count, duration, right};
 /// `palisade access`
 #[derive(Debug, Args)]
 #[command(after_long_help = "\
-Without a command, this lists the principals. A right is a verb and a pattern, such as 'acquire orders/*'. A pattern is \
-a lock name, prefix/* or *. The verbs are:
+A principal is the identity of a user or application. Without a subcommand, this lists all principals.
 
-  observe  see holders, queues, history and events
-  acquire  observe, and acquire locks
-  fence    read and confirm token floors, report rejected writes
-  break    take locks away from their holders, set capacities
-  admin    everything; has no pattern
+A permission (`rights` in the API) consists of a verb and a pattern, such as 'acquire orders/*'. The pattern is a lock name, \
+prefix/* or *. The verbs are:
 
-Exit codes: 0 done or allowed, 1 not allowed or the name is in use, 2 invalid arguments, 3 no response in time, \
-4 permission denied, 5 no such principal or right.")]
+  observe  view holders, queues, history and events
+  acquire  observe and acquire locks
+  fence    read and confirm token floors, and report rejected writes
+  break    take locks away from their holders, and set capacities
+  admin    do everything; takes no pattern
+
+Exit codes: 0 done or allowed, 1 not allowed or name already in use, 2 invalid arguments, 3 no response in time, 4 \
+permission denied, 5 no such principal or permission.")]
 pub(crate) struct AccessArgs {
     #[command(subcommand)]
     pub(super) command: Option<AccessCommand>,
@@ -30,41 +32,41 @@ pub(crate) struct AccessArgs {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum AccessCommand {
-    /// Add a principal, and print a context with its access token
+    /// Add a principal and print a context containing its access token
     Add {
         /// Name of the new principal
         #[arg(value_parser = Principal::new)]
         principal: Principal,
-        /// Rights, for example 'acquire orders/*' [default: none]
+        /// Permissions to grant, such as 'acquire orders/*' [default: none]
         #[arg(value_parser = right)]
         rights: Vec<Right>,
-        /// Issue no access token, and accept client certificates whose URI is this name
+        /// Accept client certificates whose URI is the principal's name, instead of issuing an access token
         #[arg(long)]
         certificate: bool,
-        /// Write the context to this file in one step, so that a failure leaves the file as it is [default: print it]
+        /// Write the context to this file atomically, so that a failure leaves the file unchanged [default: print it]
         #[arg(long, value_name = "FILE")]
         save: Option<PathBuf>,
     },
-    /// Give a principal more rights
+    /// Grant permissions to a principal
     Allow(RightsArgs),
-    /// Take rights away from a principal; it keeps the locks that it holds
+    /// Remove permissions from a principal; it keeps the locks it already holds
     Disallow(RightsArgs),
-    /// Show or change the limits of a principal
+    /// Show or change a principal's limits
     Limit {
         /// Name of the principal
         #[arg(value_parser = Principal::new)]
         principal: Principal,
-        /// Maximum number of sessions, at most half of the setting sessions_max
+        /// Maximum number of sessions, up to half of the sessions_max setting
         #[arg(long, value_parser = count::<u64>)]
         sessions: Option<u64>,
-        /// Maximum number of held and requested locks, at most half of the setting locks_max
+        /// Maximum number of held and requested locks, up to half of the locks_max setting
         #[arg(long, value_parser = count::<u64>)]
         locks: Option<u64>,
-        /// Maximum memory for its sessions, locks, metadata and checkpoints, for example 32MiB
+        /// Maximum memory for the principal's sessions, locks, metadata and checkpoints, such as 32MiB
         #[arg(long, value_parser = bytes::<u64>)]
         bytes: Option<u64>,
     },
-    /// Replace the access token of a principal, and print a context with the new one
+    /// Replace a principal's access token and print a context with the new one
     Renew {
         /// Name of the principal
         #[arg(value_parser = Principal::new)]
@@ -72,19 +74,19 @@ pub(super) enum AccessCommand {
         /// How long the previous access token stays valid (0s to 30d)
         #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "1h")]
         overlap: Duration,
-        /// Issue no access token, and accept client certificates with this name
+        /// Accept client certificates with the principal's name, instead of issuing an access token
         #[arg(long)]
         certificate: bool,
-        /// Write the context to this file in one step, so that a failure leaves the file as it is [default: print it]
+        /// Write the context to this file atomically, so that a failure leaves the file unchanged [default: print it]
         #[arg(long, value_name = "FILE")]
         save: Option<PathBuf>,
     },
-    /// Reject all access tokens and certificates of a principal, until it is renewed
+    /// Reject a principal's access tokens and certificates until you renew it
     Revoke {
         /// Name of the principal
         #[arg(value_parser = Principal::new)]
         principal: Principal,
-        /// End its sessions now [default: they expire after their TTL]
+        /// End the principal's sessions immediately [default: let them expire after their TTL]
         #[arg(long)]
         end_sessions: bool,
     },
@@ -94,7 +96,7 @@ pub(super) enum AccessCommand {
         #[arg(value_parser = Principal::new)]
         principal: Principal,
     },
-    /// Explain whether a principal may do something with a lock
+    /// Explain why a principal is or isn't allowed to do something with a lock
     Why {
         /// Name of the principal
         #[arg(value_parser = Principal::new)]
@@ -112,7 +114,7 @@ pub(super) struct RightsArgs {
     /// Name of the principal
     #[arg(value_parser = Principal::new)]
     pub(super) principal: Principal,
-    /// Rights, for example 'acquire orders/*'
+    /// Permissions, such as 'acquire orders/*'
     #[arg(required = true, value_parser = typed_right)]
     pub(super) rights: Vec<TypedRight>,
 }

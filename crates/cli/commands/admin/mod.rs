@@ -19,19 +19,19 @@ use crate::failure::Failure;
 pub(crate) enum AdminCommand {
     /// Take a lock away from its holder
     Break(BreakArgs),
-    /// End a session, which loses all its locks
+    /// End a session, causing it to lose all its locks
     EndSession(EndSessionArgs),
-    /// Change the number of slots of a lock that is in use
+    /// Change the number of slots in a lock that is in use
     Capacity(CapacityArgs),
-    /// Limit the lock-delays of all locks with a prefix
+    /// Set the allowed lock-delay range for all locks with a prefix
     DelayRule(DelayRuleArgs),
     /// Remove nodes from the cluster
     RemoveNode(RemoveNodeArgs),
-    /// Make another node the leader
+    /// Transfer leadership to another node
     MoveLeader(MoveLeaderArgs),
-    /// Show or change the settings of the cluster
+    /// Show or change cluster settings
     Settings(SettingsArgs),
-    /// Raise the cluster version now, after all nodes were upgraded
+    /// Raise the cluster version now, once every node has been upgraded
     #[command(after_help = upgrade::HELP)]
     Upgrade,
 }

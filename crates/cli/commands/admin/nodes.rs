@@ -14,11 +14,11 @@ use crate::output::Output;
 /// `palisade admin remove-node`
 #[derive(Debug, Args)]
 #[command(after_help = "\
-A removed node exits within a few seconds. You can repeat this command if it was interrupted.
+A removed node exits within a few seconds. If this command is interrupted, you can safely rerun it.
 
 Exit codes: 0 removed or not a member, 1 too few voters would remain, 3 no response in time.")]
 pub(crate) struct RemoveNodeArgs {
-    /// Names of the nodes
+    /// Names of the nodes to remove
     #[arg(value_name = "NODE", required = true)]
     names: Vec<String>,
 }

@@ -17,10 +17,11 @@ use crate::values;
 /// `palisade admin settings`
 #[derive(Debug, Args)]
 #[command(after_help = "\
-These settings apply to the whole cluster. The limits of a single node are flags of `palisade serve`. If you set \
-a limit below the current number, existing sessions and locks stay, and only new requests fail. Setting \
-cluster_version stops all nodes that don't support the version, and can't be undone. Use `palisade admin upgrade` \
-instead, which checks the nodes first.
+These settings apply to the whole cluster; per-node limits are flags of `palisade serve`. If you lower a limit below current \
+usage, existing sessions and locks are kept and only new requests fail.
+
+Setting cluster_version can't be undone, and it stops every node that doesn't support that version. Use `palisade admin \
+upgrade` instead, which checks the nodes first.
 
 Exit codes: 0 shown or changed, 2 unknown setting or value out of range, 3 no response in time.")]
 pub(crate) struct SettingsArgs {
@@ -32,13 +33,13 @@ pub(crate) struct SettingsArgs {
 /// `palisade admin delay-rule`
 #[derive(Debug, Args)]
 #[command(after_help = "\
-If several rules match a lock, the one with the longest prefix applies. A request with a lock-delay outside the \
-range fails. A request without one gets the cluster's default, adjusted to the range. Locks that are already \
-held keep their lock-delay.
+If several rules match a lock, the one with the longest prefix applies. A request for a lock-delay outside the range fails, \
+and a request that doesn't specify one uses the cluster default, clamped to the range. Locks that are already held keep \
+their lock-delay.
 
 Exit codes: 0 changed, 2 invalid rule, 3 no response in time.")]
 pub(crate) struct DelayRuleArgs {
-    /// Prefix of the lock names; an empty prefix means all locks
+    /// Lock name prefix; an empty prefix matches all locks
     prefix: String,
     /// Shortest lock-delay that a holder may choose (0s to 60s)
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "0s")]
@@ -46,8 +47,8 @@ pub(crate) struct DelayRuleArgs {
     /// Longest lock-delay that a holder may choose (0s to 60s)
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "60s")]
     max: Duration,
-    /// All resources that these locks protect; the lock-delay ends early once each has confirmed that it rejects the old
-    /// token. Applies to requests that name no resources
+    /// Every resource that these locks protect; the lock-delay ends early once each one confirms that it rejects the old fencing
+    /// token; applies to requests that don't list their own resources
     #[arg(long, value_name = "RESOURCE", value_delimiter = ',')]
     fenced_by: Vec<String>,
     /// Remove the rule

@@ -19,18 +19,18 @@ use crate::output::Output;
 /// `palisade admin break`
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The holder may notice the loss late and continue to work until its lease has ended. So nobody can acquire the lock for \
-the holder's TTL and then the lock-delay. With --lock-delay 0s the lock is free immediately, but then the old \
-and the new holder can work at the same time. Only resources that check tokens are safe from this.
+The holder may not notice the loss right away and can keep working until its lease ends. The lock therefore stays \
+unavailable for the holder's TTL plus the lock-delay. With --lock-delay 0s, the lock is free immediately, but the old and \
+new holders may then run at the same time, which is safe only for resources that check fencing tokens.
 
 Exit codes: 0 broken, 1 not held, or held under another token, 2 not confirmed, 3 no response in time.")]
 pub(crate) struct BreakArgs {
     /// Name of the lock
     name: String,
-    /// Slot of the lock, if it is a semaphore
+    /// Slot to break, if the lock is a semaphore
     #[arg(long, default_value_t = 0, value_parser = crate::values::count::<u32>)]
     slot: u32,
-    /// Break it only if it is held under this token [default: the current token]
+    /// Break the lock only if it is held under this fencing token [default: the current token]
     #[arg(long, value_parser = crate::values::count::<u64>)]
     token: Option<u64>,
     #[command(flatten)]
@@ -40,13 +40,13 @@ pub(crate) struct BreakArgs {
 /// `palisade admin end-session`
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Nobody can acquire the session's locks for its TTL and then their lock-delay, because its process may not know \
-yet that they are lost. With --lock-delay 0s they are free immediately, without this protection.
+The session's process may not know yet that it has lost its locks, so they stay unavailable for the session's TTL plus their \
+lock-delay. With --lock-delay 0s, they are free immediately and you give up this protection.
 
-Exit codes: 0 ended, 1 it ended for another reason while this command ran, 2 not confirmed, 3 no response in time, \
+Exit codes: 0 ended, 1 the session ended for another reason while this command ran, 2 not confirmed, 3 no response in time, \
 5 no such session, or it had already ended.")]
 pub(crate) struct EndSessionArgs {
-    /// ID of the session, as `palisade sessions` shows it
+    /// Session ID, as shown by `palisade sessions`
     #[arg(required_unless_present = "of", conflicts_with = "of", value_parser = crate::values::count::<u64>)]
     session: Option<u64>,
     /// End all sessions of this principal
@@ -59,10 +59,10 @@ pub(crate) struct EndSessionArgs {
 // The options that `break` and `end-session` share.
 #[derive(Debug, Args)]
 struct TakeArgs {
-    /// How long nobody can acquire the lock afterwards [default: the holder's TTL and then its lock-delay]
+    /// How long the lock stays unavailable afterward [default: the holder's TTL plus its lock-delay]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     lock_delay: Option<Duration>,
-    /// Don't ask for a confirmation
+    /// Don't ask for confirmation
     #[arg(short, long)]
     yes: bool,
 }
@@ -76,10 +76,12 @@ impl TakeArgs {
 /// `palisade admin capacity`
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Before you add slots, allow them in the fences of your resources, which reject tokens of unknown slots. \
-The new number applies as long as the lock stays in use, even to clients that request another capacity. The \
-exception is capacity 1 (the default): such requests fail if the new number is higher, even if they already wait. \
-If you lower the number, the holders of the removed slots keep them, but these slots aren't granted again.
+Before you add slots, configure your resources' fences to allow them, because a fence rejects tokens for slots it doesn't \
+know.
+
+The new capacity applies as long as the lock stays in use, even to clients that request a different one. The exception is a \
+request for capacity 1 (the default), which fails if the new capacity is higher, even if it is already waiting. If you lower \
+the capacity, current holders keep the removed slots, but those slots aren't granted again.
 
 Exit codes: 0 changed, 1 the lock is not in use, 3 no response in time.")]
 pub(crate) struct CapacityArgs {

@@ -14,8 +14,8 @@ use crate::failure::Failure;
 use crate::output::Output;
 
 pub(super) const HELP: &str = "\
-Afterwards no node can be downgraded to a release that doesn't support the new version. Without this command, the version rises \
-an hour after the last node was upgraded.
+Afterward, you can't downgrade any node to a release that doesn't support the new version. If you don't run this command, \
+the cluster raises its version automatically an hour after the last node is upgraded.
 
 Exit codes: 0 raised or already the newest, 1 a node is unreachable or too old, 3 no response in time.";
 

@@ -34,24 +34,23 @@ use crate::output::Output;
 /// `palisade conform`
 #[derive(Debug, Args)]
 #[command(after_long_help = "\
-This command writes to the service and takes the lock from its other users, so use a test environment. It \
-doesn't support TLS. Use the address of the service itself, not that of a TLS proxy. Each write sends --body, with \
-{id} replaced by a new ID. With --read, the command checks that the service stored the accepted writes in the \
-order of their tokens, and none of the rejected ones.
+This command writes to the service and takes the lock away from its other users, so run it in a test environment. It doesn't \
+support TLS, so connect to the service directly rather than through a TLS proxy. Each write sends --body, with {id} replaced \
+by a new ID. With --read, the command also checks that the service stored the accepted writes in fencing token order and \
+stored none of the rejected ones.
 
-HTTP/1.1: A request is METHOD PATH, and the header Palisade-Sequencer contains the sequencer.
+HTTP/1.1: Specify each request as METHOD PATH. The sequencer is sent in the Palisade-Sequencer header.
 
-gRPC: A request is package.Service/Method, and the metadata palisade-sequencer contains the sequencer. Write a \
-message as JSON with the field numbers of the .proto file as names: {\"1\": \"{id}\", \"2\": 7, \"3\": {\"1\": \
-true}}. Strings, booleans, lists and nested messages look as usual. A whole number is an int, a uint or an enum, \
-and a fraction is a double. Name other types explicitly: {\"sint\": -1}, {\"fixed32\": 7}, {\"fixed64\": 7}, \
-{\"float\": 0.5}, {\"double\": 2}, or {\"hex\": \"00ff\"} for bytes. The response can be one message or a \
-stream. Claims and reads send an empty message.
+gRPC: Specify each request as package.Service/Method. The sequencer is sent in the palisade-sequencer metadata. Write \
+messages as JSON, using the field numbers from the .proto file as keys: {\"1\": \"{id}\", \"2\": 7, \"3\": {\"1\": true}}. \
+Strings, booleans, lists and nested messages use the usual JSON syntax. An integer is encoded as an int, uint or enum, and a \
+decimal number as a double. For other types, give the type explicitly: {\"sint\": -1}, {\"fixed32\": 7}, {\"fixed64\": 7}, \
+{\"float\": 0.5}, {\"double\": 2}, or {\"hex\": \"00ff\"} for bytes. The response can be a single message or a stream. \
+Claims and reads send an empty message.
 
-Exit codes: 0 no scenario failed, 1 a scenario failed, 2 invalid arguments, 3 no response from the service or \
-the cluster.")]
+Exit codes: 0 no scenario failed, 1 a scenario failed, 2 invalid arguments, 3 no response from the service or the cluster.")]
 pub(crate) struct ConformArgs {
-    /// URL of the service: http://host:port, optionally with a path, or grpc://host:port
+    /// Service URL: http://host:port with an optional path, or grpc://host:port
     #[arg(value_parser = checked_url)]
     url: String,
     /// Lock that protects the data
@@ -63,22 +62,22 @@ pub(crate) struct ConformArgs {
     /// Request that raises the high-water mark without writing data
     #[arg(long, value_name = "REQUEST", value_parser = Call::parse)]
     claim: Option<Call>,
-    /// Request that returns all data in the order of the writes: PATH, or package.Service/Method for gRPC
+    /// Request that returns all data in write order: PATH, or package.Service/Method for gRPC
     #[arg(long, value_name = "PATH", value_parser = Call::read)]
     read: Option<Call>,
-    /// Data to write; {id} is replaced by a new ID each time [default: {id}, or {"1": "{id}"} for gRPC]
+    /// Data to write; {id} is replaced with a new ID each time [default: {id}, or {"1": "{id}"} for gRPC]
     #[arg(long)]
     body: Option<String>,
     /// HTTP header or gRPC metadata for every request; can be repeated
     #[arg(long = "header", value_name = "NAME: VALUE", value_parser = header)]
     headers: Vec<(HeaderName, HeaderValue)>,
-    /// Unrelated lock, whose holder the service must reject
+    /// Unrelated lock whose holder the service must reject
     #[arg(long, value_name = "NAME", value_parser = LockName::new, default_value = "palisade/conform")]
     other_lock: LockName,
-    /// Shell command that restarts the service and then ends
+    /// Shell command that restarts the service and exits
     #[arg(long, value_name = "COMMAND")]
     restart: Option<String>,
-    /// Skip the scenario about shared holders, because the service lets them write
+    /// Skip the shared-holder scenario, for a service that lets shared holders write
     #[arg(long)]
     shared_writers: bool,
     /// Number of concurrent writers

@@ -17,7 +17,7 @@ pub(super) struct KubeconfigArgs {
     /// Address of a load balancer in front of the nodes [default: the first endpoint]
     #[arg(long, value_name = "HOST:PORT")]
     server: Option<String>,
-    /// Namespace of the Leases
+    /// Kubernetes namespace for the Leases
     #[arg(long, default_value = "default")]
     namespace: String,
 }

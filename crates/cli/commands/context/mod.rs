@@ -22,14 +22,15 @@ use crate::files;
 /// `palisade context`
 #[derive(Debug, Args)]
 #[command(
-    after_long_help = "A context is a JSON file with the addresses of the nodes, the authority of their certificates, \
-and an access token.
+    after_long_help = "\
+A context is a JSON file that contains the node addresses, the cluster's CA certificate and an access token.
 
-Commands use the context in --context or PALISADE_CONTEXT. If you also pass --endpoints, it replaces the addresses of \
-that context. If you name no context, --endpoints or PALISADE_ENDPOINTS connects without TLS. If you set none of these, \
-commands use the selected context.
+Commands use the context given by --context or PALISADE_CONTEXT, and --endpoints overrides that context's addresses. If you \
+pass --endpoints or set PALISADE_ENDPOINTS without specifying a context, commands connect without TLS. If you set none of \
+these, they use the selected context.
 
-A NAME|FILE that contains a slash or a dot is a file. Any other value is the name of a context in ~/.config/palisade.
+A NAME|FILE that contains a slash or a dot is treated as a file. Any other value is the name of a context in \
+~/.config/palisade.
 
 Exit codes: 0 done, 2 invalid arguments or files."
 )]
@@ -40,49 +41,49 @@ pub(crate) struct ContextArgs {
 
 #[derive(Debug, Subcommand)]
 enum ContextCommand {
-    /// List your contexts; this is the default
+    /// List your contexts (the default)
     List,
-    /// Create a context that may do everything, from the cluster key and --endpoints
+    /// Create a context with full permissions from the cluster key and --endpoints
     New(NewArgs),
     /// Select the context that commands use by default
     Use(NamedArgs),
-    /// Show the context in use, without its access token
+    /// Show the current context, without its access token
     Show,
     /// Delete a context; its access token stays valid
     Remove(NamedArgs),
-    /// Print the certificate authority of the context in use, as PEM
+    /// Print the current context's CA certificate in PEM format
     Authority,
-    /// Print the access token of the context in use, to paste it into the console
+    /// Print the current context's access token, for pasting into the console
     Token,
-    /// Print options for `curl -K`, with the access token
-    #[command(after_help = "This stores the certificate authority next to the context.")]
+    /// Print options for `curl -K`, including the access token
+    #[command(after_help = "This also saves the CA certificate next to the context.")]
     Curl,
-    /// Print a kubeconfig with the access token, to keep Kubernetes Leases in Palisade
+    /// Print a kubeconfig, with the access token, for Kubernetes Leases in Palisade
     Kubeconfig(kubeconfig::KubeconfigArgs),
 }
 
 #[derive(Debug, Args)]
 struct NamedArgs {
-    /// Name or file of the context
+    /// Context name or file
     #[arg(value_name = "NAME|FILE")]
     name: PathBuf,
 }
 
 #[derive(Debug, Args)]
 struct NewArgs {
-    /// Name or file of the new context, or - for stdout; with a name, the context is also selected
+    /// Name or file for the new context, or - for stdout; a named context is also selected
     #[arg(value_name = "NAME|FILE", default_value = "root")]
     name: PathBuf,
-    /// File with the cluster key
+    /// Cluster key file
     #[arg(long, value_name = "FILE")]
     key: PathBuf,
-    /// PEM file with your own certificate authority, for nodes with --tls [default: the one of the cluster key]
+    /// PEM file with your own CA certificate, for nodes that use --tls [default: derived from the cluster key]
     #[arg(long, value_name = "FILE")]
     authority: Option<PathBuf>,
-    /// Replace an existing context even if it has other endpoints, and forget the node addresses learned with it
+    /// Replace an existing context even if its endpoints differ, and forget the node addresses it has learned
     #[arg(long)]
     force: bool,
-    /// Let all users read the file, for a volume that only your containers mount
+    /// Make the file world-readable, for a volume that only your containers mount
     #[arg(long, env = "PALISADE_READABLE", value_parser = crate::values::boolean)]
     readable: bool,
 }

@@ -52,25 +52,25 @@ const DEFAULT_WIDTH: usize = 100;
 /// `palisade demo`
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Exit codes: 0 the late write was accepted without tokens and rejected with them, 1 otherwise."
+    after_help = "Exit codes: 0 the late write was accepted without fencing and rejected with it, 1 otherwise."
 )]
 pub(crate) struct DemoArgs {
     /// Rounds to run
     #[arg(long, value_enum, default_value_t = Rounds::Both)]
     pub(crate) round: Rounds,
-    /// Lease of the workers (2s to 60s)
+    /// Lease TTL for the workers (2s to 60s)
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "2s")]
     pub(crate) ttl: Duration,
-    /// Freeze worker A for at least this time [default: twice the lease]
+    /// Freeze worker A for at least this long [default: twice the TTL]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) pause: Option<Duration>,
-    /// Write a picture of the events to this SVG file
+    /// Write a diagram of the events to this SVG file
     #[arg(long, value_name = "FILE")]
     pub(crate) svg: Option<PathBuf>,
-    /// Keep the directory with the logs of the workers and the files that they wrote
+    /// Keep the directory containing the workers' logs and output files
     #[arg(long)]
     pub(crate) keep: bool,
-    /// Keep the cluster running until Ctrl-C, without TLS, and print the addresses of the timelines in its console
+    /// Keep the cluster running without TLS until Ctrl-C, and print links to the timelines in its web console
     #[arg(long)]
     pub(crate) console: bool,
 }
@@ -78,9 +78,9 @@ pub(crate) struct DemoArgs {
 /// The choices of `--round`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Rounds {
-    /// The file doesn't check tokens
+    /// The file doesn't check fencing tokens
     Unfenced,
-    /// The file checks tokens
+    /// The file checks fencing tokens
     Fenced,
     /// Both rounds, one after the other
     Both,

@@ -25,22 +25,22 @@ use crate::failure::Failure;
 /// Arguments of `palisade dev`.
 #[derive(Debug, Args)]
 pub(crate) struct DevArgs {
-    /// Port of the first node for clients; the other nodes use the ports 10 and 20 above it, and each peer port is one higher
+    /// Client port of the first node; the other nodes add 10 and 20, and each node's peer port is its client port plus 1
     #[arg(long, default_value_t = 7_170, value_parser = crate::values::count::<u16>)]
     pub(crate) port_base: u16,
-    /// IP address on which the nodes listen for clients; use 0.0.0.0 in a container
+    /// IP address to listen on for clients; use 0.0.0.0 in a container
     #[arg(long, value_name = "ADDRESS", default_value_t = Ipv4Addr::LOCALHOST.into())]
     pub(crate) host: IpAddr,
-    /// Folder for the data and the cluster key [default: keep them in memory only]
+    /// Directory for the data and the cluster key [default: keep them in memory only]
     #[arg(long)]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Turn off TLS and access tokens, so that everyone who reaches a node controls the cluster
+    /// Disable TLS and access tokens; anyone who can reach a node controls the cluster
     #[arg(long)]
     pub(crate) insecure: bool,
-    /// Write a line of JSON to stderr for each change and each refusal
+    /// Log each change and each denied request to stderr as a line of JSON
     #[arg(long)]
     pub(crate) audit: bool,
-    /// Command to run with a private cluster, such as your tests; its exit code is passed on
+    /// Command to run against a private cluster, such as your tests; palisade returns its exit code
     #[arg(last = true, conflicts_with_all = ["port_base", "host", "data_dir"])]
     pub(crate) command: Vec<OsString>,
 }

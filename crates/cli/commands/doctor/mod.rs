@@ -19,8 +19,8 @@ use crate::failure::Failure;
 use crate::output::{Output, Tone};
 
 pub(crate) const HELP: &str = "\
-Checks members, versions, disks, limits, clocks, keys, and the endpoints of your context. It changes nothing. \
-docs/operate/doctor.md explains each problem.
+Checks members, versions, disks, limits, clocks, keys and your context's endpoints, without changing anything. See \
+docs/operate/doctor.md for an explanation of each problem.
 
 Exit codes: 0 no problems or only warnings, 1 a check failed, 3 no response in time.";
 

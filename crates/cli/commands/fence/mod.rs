@@ -29,19 +29,19 @@ pub(crate) struct FenceArgs {
 
 #[derive(Debug, Subcommand)]
 enum FenceCommand {
-    /// Make tables in PostgreSQL refuse writes without a current token
+    /// Make PostgreSQL tables reject writes without a current fencing token
     #[command(after_help = HELP)]
     Protect(ProtectArgs),
-    /// Let tables in PostgreSQL accept all writes again
+    /// Let PostgreSQL tables accept all writes again
     Unprotect(UnprotectArgs),
-    /// Show the protected tables, the marks and unsafe settings of PostgreSQL
+    /// Show protected tables, high-water marks and unsafe PostgreSQL settings
     #[command(
-        after_help = "Exit codes: 0 no problem was found, 1 a stale job could write, a job cannot start, or another writer is refused."
+        after_help = "Exit codes: 0 no problems found, 1 a stale job could write, a job cannot start, or another writer is being rejected."
     )]
     Status(StatusArgs),
-    /// Remove all protection, functions and marks from PostgreSQL
+    /// Remove all protection, functions and high-water marks from PostgreSQL
     Uninstall(UninstallArgs),
-    /// Print the SQL or Lua that sets up a store
+    /// Print the SQL or Lua that sets up fencing in a data store
     Print {
         #[arg(value_enum)]
         store: Store,
@@ -60,8 +60,8 @@ enum Store {
 }
 
 const HELP: &str = "\
-The program doesn't change: its connections get the token from PGOPTIONS, and triggers check it. \
-palisade finds the database in DATABASE_URL, or as psql does: PGHOST, PGUSER, ~/.pgpass and so on.";
+Your application needs no changes: its connections receive the fencing token through PGOPTIONS, and triggers check it. \
+palisade connects to the database in DATABASE_URL, or finds it the way psql does, using PGHOST, PGUSER, ~/.pgpass and so on.";
 
 pub(crate) async fn run(globals: &Globals, arguments: &FenceArgs) -> Result<Exit, Failure> {
     match &arguments.command {

@@ -22,24 +22,24 @@ const REPORTING_TRIGGER: &str = r#"SELECT EXISTS (SELECT FROM pg_trigger
 
 #[derive(Debug, Args)]
 pub(crate) struct ProtectArgs {
-    /// Names of the tables, with or without their schema; partitions and child tables are included
+    /// Table names, optionally schema-qualified; includes partitions and child tables
     #[arg(required = true, value_name = "TABLE")]
     tables: Vec<String>,
-    /// Lock whose holder may write, or a pattern such as 'customers/*'; if you repeat the option, one of the locks is enough
+    /// Lock whose holder may write, or a pattern such as 'customers/*'; if repeated, holding any one of the locks is enough
     ///
     /// For `palisade shards GROUP`, the lock is GROUP/shards.
     #[arg(long = "lock", required = true, value_name = "NAME", value_parser = LockName::new)]
     locks: Vec<LockName>,
-    /// Demand a token only from this role and its members; can be repeated [default: all roles]
+    /// Require a token only from this role and its members; can be repeated [default: all roles]
     #[arg(long = "role", value_name = "ROLE")]
     roles: Vec<String>,
-    /// First step: reject stale tokens, but only count the writes without a token; see them with palisade fence status
+    /// Reject stale tokens, but allow and count writes without a token; start with this and watch palisade fence status
     #[arg(long)]
     report_only: bool,
-    /// Don't ask before enforcing the rule of a table that only reports
+    /// Don't ask before switching a report-only table to enforcement
     #[arg(short, long, conflicts_with = "report_only")]
     yes: bool,
-    /// Go on despite this risk: fsync-off, or the name of a publication; can be repeated
+    /// Proceed despite this risk: fsync-off, or the name of a publication; can be repeated
     #[arg(long = "accept", value_name = "NAME")]
     accepted: Vec<String>,
 }

@@ -16,14 +16,14 @@ use crate::postgres::{DatabaseError, Functions, protections};
 
 #[derive(Debug, Args)]
 pub(crate) struct UnprotectArgs {
-    /// Names of the tables, with or without their schema
+    /// Table names, optionally schema-qualified
     #[arg(required = true, value_name = "TABLE")]
     tables: Vec<String>,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct UninstallArgs {
-    /// Don't ask for a confirmation
+    /// Don't ask for confirmation
     #[arg(short, long)]
     yes: bool,
 }

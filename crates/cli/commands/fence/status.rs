@@ -24,7 +24,8 @@ const CLAIMERS: &str = "SELECT ARRAY(SELECT DISTINCT coalesce(nullif(grantee, 0)
 
 #[derive(Debug, Args)]
 pub(crate) struct StatusArgs {
-    /// Don't count this risk as a problem: fsync-off, a standby that you never fail over to, another cluster, or an owner that runs no jobs; can be repeated
+    /// Don't report this risk as a problem: fsync-off, a standby that you never fail over to, another cluster, or a table owner
+    /// that runs no jobs; can be repeated
     #[arg(long = "accept", value_name = "NAME")]
     accepted: Vec<String>,
 }

@@ -18,27 +18,27 @@ use crate::files;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum KeyCommand {
-    /// Create the key of a new cluster; copy the file to each node
+    /// Create the key for a new cluster; copy the file to every node
     New {
-        /// File to create, for example cluster.key, or - for stdout
+        /// File to create, such as cluster.key, or - for stdout
         file: PathBuf,
-        /// Create the key for this existing cluster, which has no key or has lost it [default: a new ID]
+        /// ID of an existing cluster that has no key or has lost it [default: a new ID]
         #[arg(long)]
         cluster_id: Option<ClusterId>,
-        /// If the file exists, keep it instead of failing
+        /// Keep an existing file instead of failing
         #[arg(long, conflicts_with = "cluster_id")]
         if_missing: bool,
     },
-    /// Replace the key of a running cluster; run this three times, once for each step
+    /// Rotate a running cluster's key; run this three times, once per step
     Rotate {
-        /// Key file to change; copy it to each node after each step
+        /// Key file to update; copy it to every node after each step
         #[arg(value_parser = OsStringValueParser::new().try_map(files::lasting))]
         file: PathBuf,
-        /// Take the step without asking the cluster, even if it locks out nodes or clients
+        /// Take the next step without checking the cluster, even if that locks out nodes or clients
         #[arg(long)]
         force: bool,
     },
-    /// Show the nodes and access tokens that need an old key; exit with 1 if any do
+    /// Show nodes and access tokens that still need an old key; exit with 1 if any do
     Status {
         /// Key file to compare with the keys that the cluster uses
         file: PathBuf,

@@ -29,18 +29,19 @@ const REJECTIONS_MAX: u32 = 1_000;
 /// `palisade top`
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The locks with the longest queues come first. PAUSE is the longest pause of the holder's process; ! marks a \
-pause of at least half the TTL. LEFT is the least time that was left of the holder's local lease when it sent a keepalive. \
-REJECTED is how often resources rejected writes of stale holders of the lock; the list below the table names these holders.
+Locks with the longest queues are listed first. PAUSE is the holder process's longest pause, marked with ! if it reached \
+half the TTL. LEFT is the shortest time that remained on the holder's local lease when it sent a keepalive. REJECTED counts \
+the writes from the lock's stale holders that resources rejected; those holders are listed below the table.
 
-Keys: q quits, / shows only locks with a prefix, and the arrow keys scroll. With -o json or --once, it prints once.
+Press q to quit, / to filter locks by prefix, and the arrow keys to scroll. With -o json or --once, the command prints once \
+and exits.
 
 Exit codes: 0 healthy or degraded, 1 no quorum, 3 no response in time.")]
 pub(crate) struct TopArgs {
-    /// Time between two updates
+    /// Refresh interval
     #[arg(long, value_name = "INTERVAL", value_parser = duration, default_value = "1s")]
     pub(crate) every: Duration,
-    /// Print once
+    /// Print once and exit
     #[arg(long)]
     pub(crate) once: bool,
     /// Maximum number of locks to show at a time

@@ -18,7 +18,7 @@ pub(super) fn text(
     gaps: &Gaps,
 ) -> String {
     let resource = escaped(resource.map_or("", ResourceName::as_str));
-    let mut text = "# HELP palisade_fence_decisions_total Claims and writes, by the decision of the fence.\n\
+    let mut text = "# HELP palisade_fence_decisions_total Claims and writes, by the fence's decision.\n\
                     # TYPE palisade_fence_decisions_total counter\n"
         .to_owned();
     let main = [("claimed", counts.claimed), ("written", counts.written), ("stale", counts.stale)];

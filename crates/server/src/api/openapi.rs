@@ -23,10 +23,10 @@ fn document() -> Value {
             "/health",
             "health",
             "application/json",
-            "Whether the node is ready, and its leader. The status is 503 if it isn't ready.",
+            "The node's readiness and the current leader. Returns 503 if the node isn't ready.",
         ),
-        ("/readyz", "readyz", "text/plain", "Whether the node is ready. The status is 503 if it isn't."),
-        ("/livez", "livez", "text/plain", "Whether the node runs."),
+        ("/readyz", "readyz", "text/plain", "Readiness check. Returns 503 if the node isn't ready."),
+        ("/livez", "livez", "text/plain", "Liveness check. Succeeds if the node is running."),
         (
             "/.well-known/jwks.json",
             "jwks",
@@ -37,12 +37,12 @@ fn document() -> Value {
             "/.well-known/authority.pem",
             "authority",
             "application/x-pem-file",
-            "The authority of the node's certificate.",
+            "The CA certificate for the node's certificate.",
         ),
     ] {
         let response = json!({ "description": text, "content": { media_type: {} } });
         let responses =
-            json!({ "200": response, "default": { "description": "The node can't say yes now." } });
+            json!({ "200": response, "default": { "description": "The node is not ready or could not serve the request." } });
         paths.insert(
             path.to_owned(),
             json!({ "get": { "operationId": name, "security": [], "responses": responses } }),
@@ -68,7 +68,7 @@ fn methods(row: &HttpOperation, schemas: &mut Schemas) -> Value {
     let mut common = json!({ "responses": responses(&response) });
     if schemas.properties(row.response, Direction::Response).contains_key("queue_position") {
         common["responses"]["202"] =
-            json!({ "description": "The request still waits. Call again.", "content": response });
+            json!({ "description": "The request is still waiting for the lock. Call again.", "content": response });
     }
     if !row.needs_credential {
         common["security"] = json!([]);
@@ -90,12 +90,12 @@ fn methods(row: &HttpOperation, schemas: &mut Schemas) -> Value {
 fn watch(schemas: &mut Schemas) -> Value {
     let parameter = |name: &str, kind: &str, about: &str| json!({ "name": name, "in": "query", "description": about, "schema": { "type": kind } });
     let mut parameters = schemas.parameters("WatchRequest");
-    parameters.push(parameter("after", "string", "The `id` of the last event that the caller got."));
+    parameters.push(parameter("after", "string", "The `id` of the last event that the caller received."));
     parameters.push(parameter("compact", "boolean", "If true, snapshots omit empty fields."));
     schemas.reference("WatchResponse", Direction::Response);
     json!({ "get": {
         "operationId": "watch",
-        "description": "Sends the events of locks as server-sent events. Their data are the fields of `WatchResponse`.",
+        "description": "Streams lock events as server-sent events. Each event's data contains the fields of `WatchResponse`.",
         "parameters": parameters,
         "responses": responses(&json!({ "text/event-stream": {} })),
     } })

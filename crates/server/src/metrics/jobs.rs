@@ -13,7 +13,7 @@ pub(super) fn last_successes(mut jobs: Vec<JobSummary<'_>>, rights: &Rights) -> 
     jobs.retain(|job| rights.may_observe(job.lock.as_str()));
     jobs.sort_by_cached_key(|job| (job.lock.as_str().matches('/').count(), job.lock));
     let mut text = format!(
-        "# HELP {NAME} End of the last run that was done and not cut short; 0 if none is known.\n# TYPE {NAME} gauge\n"
+        "# HELP {NAME} End time of the last run that succeeded and was not cut short; 0 if none is known.\n# TYPE {NAME} gauge\n"
     );
     for job in jobs.into_iter().take(SERIES_MAX) {
         let lock = job.lock.as_str().replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");

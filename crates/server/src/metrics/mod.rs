@@ -80,105 +80,105 @@ fn register(registry: &mut Registry, name: &str, help: &str, metric: impl Metric
 }
 
 metrics! {
-    "palisade_grants_total", "Acquisitions granted while this node led"
+    "palisade_grants_total", "Acquisitions granted while this node was the leader"
         => grants: Counters = Labeled::new("reason", ["immediate", "waited"]);
-    "palisade_releases_total", "Releases applied while this node led"
+    "palisade_releases_total", "Releases applied while this node was the leader"
         => releases: Counters = Labeled::new("result", ["released", "repeated", "not_held"]);
-    "palisade_holds_ended_total", "Holds of a slot that ended while this node led"
+    "palisade_holds_ended_total", "Holds (counted per slot) that ended while this node was the leader"
         => holds_ended: Counters = Labeled::new("reason", hold_end::VALUES.iter().copied());
-    "palisade_deadlocks_total", "Deadlocks prevented while this node led"
+    "palisade_deadlocks_total", "Deadlocks prevented while this node was the leader"
         => deadlocks: Counters = Labeled::new("detected_by", ["acquire", "waiter"]);
-    "palisade_deadlock_searches_aborted_total", "Deadlock searches that reached deadlock_search_max while this node led"
+    "palisade_deadlock_searches_aborted_total", "Deadlock searches that reached deadlock_search_max while this node was the leader"
         => deadlock_searches_aborted: Counter;
-    "palisade_session_expirations_total", "Sessions that expired while this node led"
+    "palisade_session_expirations_total", "Sessions that expired while this node was the leader"
         => session_expirations: Counter;
-    "palisade_session_expirations_with_locks_total", "Expired sessions whose client last reported working with locks"
+    "palisade_session_expirations_with_locks_total", "Expired sessions that held locks, according to the client's last health report"
         => session_expirations_with_locks: Counter;
-    "palisade_unknown_session_keys_total", "Requests with a key that belongs to no session; a high rate means guessing"
+    "palisade_unknown_session_keys_total", "Requests with an unknown session key; a high rate suggests that someone is guessing keys"
         => unknown_session_keys: Counter;
-    "palisade_holder_pause_seconds", "Longest pause of a holder's process between two keepalives, from 10 ms on"
+    "palisade_holder_pause_seconds", "Longest holder process pause between keepalives, for pauses of 10 ms or more"
         => holder_pause: Histogram = pause_histogram();
-    "palisade_holder_pause_ttl_ratio", "Longest pause between two keepalives, as a part of the session's TTL"
+    "palisade_holder_pause_ttl_ratio", "Longest pause between keepalives, as a fraction of the session's TTL"
         => holder_pause_ratio: Histogram = ttl_ratio_histogram();
-    "palisade_holder_lease_remaining_ratio", "Local lease that a holder had left at a keepalive, as a part of the TTL; about 0.6 is normal"
+    "palisade_holder_lease_remaining_ratio", "Time left on a holder's local lease at each keepalive, as a fraction of the TTL; about 0.6 is normal"
         => holder_lease_remaining_ratio: Histogram = ttl_ratio_histogram();
-    "palisade_holder_throttled_seconds_total", "Time for which CPU quotas kept holders from running, counted once for each process"
+    "palisade_holder_throttled_seconds_total", "Time that holders were throttled by CPU quotas, counted once per process"
         => holder_throttled: SecondsCounter;
-    "palisade_holder_stolen_seconds_total", "CPU time that hypervisors took from the machines of holders"
+    "palisade_holder_stolen_seconds_total", "CPU steal time on holders' machines"
         => holder_stolen: SecondsCounter;
     "palisade_sessions", "Live sessions"
         => sessions: Gauge;
-    "palisade_slots_held", "Slots that are held"
+    "palisade_slots_held", "Slots currently held"
         => slots_held: Gauge;
     "palisade_waiters", "Waiting acquisitions"
         => waiters: Gauge;
-    "palisade_slots_in_lock_delay", "Slots that nobody can acquire during their lock-delay"
+    "palisade_slots_in_lock_delay", "Slots that are unavailable because of a lock-delay"
         => slots_in_lock_delay: Gauge;
-    "palisade_shards_without_owner", "Shards of all groups that no member holds"
+    "palisade_shards_without_owner", "Shards that no member holds, across all groups"
         => shards_without_owner: Gauge;
     "palisade_jobs", "Jobs that have run with a key"
         => jobs: Gauge;
-    "palisade_jobs_failed", "Jobs whose last run has failed, lost its lock, or was cut short"
+    "palisade_jobs_failed", "Jobs whose last run failed, lost its lock, or was cut short"
         => jobs_failed: Gauge;
-    "palisade_jobs_late", "Jobs with a schedule whose next run hasn't begun within its grace time, by this node's clock"
+    "palisade_jobs_late", "Scheduled jobs whose next run hasn't started within the grace period, according to this node's clock"
         => jobs_late: Gauge;
-    "palisade_checkpoint_bytes", "Size of all checkpoints; at checkpoint_bytes_max, new ones are refused"
+    "palisade_checkpoint_bytes", "Total size of all checkpoints; new ones are rejected at checkpoint_bytes_max"
         => checkpoint_bytes: Gauge;
-    "palisade_checkpoints", "Number of checkpoints; at slot_memories_max, new ones are refused"
+    "palisade_checkpoints", "Number of checkpoints; new ones are rejected at slot_memories_max"
         => checkpoints: Gauge;
-    "palisade_leadership_check_seconds", "Time in which a majority confirmed to the leader that it still leads"
+    "palisade_leadership_check_seconds", "Time the leader took to confirm its leadership with a quorum"
         // 0.5 ms to 8 s
         => leadership_check: Histogram = Histogram::new(exponential_buckets(0.000_5, 2.0, 15));
-    "palisade_leader_pause_seconds", "Pauses of this process, from 100 ms on; a slow fsync isn't a pause"
+    "palisade_leader_pause_seconds", "Pauses of this process lasting 100 ms or more; slow fsyncs don't count"
         => leader_pause: Histogram = pause_histogram();
     "palisade_lease_extension_seconds_total", "Time by which the leader extended leases after its own pauses"
         => lease_extension: SecondsCounter;
-    "palisade_problems", "Problems of the cluster, as this node sees it"
+    "palisade_problems", "Cluster problems, as seen by this node"
         => problems: Labeled<Gauge> = Labeled::new("code", Code::NAMES.iter().copied());
     "palisade_raft_term", "Raft term"
         => term: Gauge;
-    "palisade_raft_is_leader", "1 if this node leads a majority, otherwise 0; the sum should be 1"
+    "palisade_raft_is_leader", "1 if this node is the leader and has a quorum, otherwise 0; the sum over all nodes should be 1"
         => is_leader: Gauge;
     "palisade_raft_committed_index", "Index of the last log entry known to be committed"
         => committed: Gauge;
     "palisade_raft_applied_index", "Index of the last applied log entry"
         => applied_index: Gauge;
-    "palisade_proposals_pending_bytes", "Memory used by commands of this node that aren't committed yet"
+    "palisade_proposals_pending_bytes", "Memory used by this node's uncommitted proposals"
         => pending_bytes: Gauge;
-    "palisade_raft_leader_changes_total", "Changes of the leader seen by this node, without the first leader"
+    "palisade_raft_leader_changes_total", "Leader changes seen by this node, excluding the first leader"
         => leader_changes: Counter;
     "palisade_snapshots_installed_total", "Snapshots received because the leader no longer had the missing log entries"
         => snapshots_installed: Counter;
-    "palisade_log_restarts_total", "Restarts of the node within this process after the replicated log panicked"
+    "palisade_log_restarts_total", "In-process node restarts after a panic in the Raft log"
         => log_restarts: Counter;
-    "palisade_log_fsync_seconds", "Duration of an fsync of the log, over the last 1024 fsyncs"
+    "palisade_log_fsync_seconds", "Raft log fsync latency over the last 1024 fsyncs"
         => log_fsync: Labeled<SecondsGauge> = Labeled::new("quantile", ["0.5", "0.99"]);
-    "palisade_proposals_failed_total", "Commands of this node that were not committed, or whose outcome is unknown"
+    "palisade_proposals_failed_total", "Proposals from this node that failed to commit or whose outcome is unknown"
         => proposals_failed: Counters = Labeled::new("reason", failure::VALUES.iter().copied());
-    "palisade_sequencer_checks_total", "Sequencers and tokens checked by this node"
+    "palisade_sequencer_checks_total", "Sequencers and fencing tokens checked by this node"
         => sequencer_checks: Counters = Labeled::new("result", check_result::VALUES.iter().copied());
-    "palisade_resource_rejections_total", "Rejections that resources reported to this node while it led"
+    "palisade_resource_rejections_total", "Rejected writes that resources reported while this node was the leader"
         => rejections: Counters = Labeled::new("reason", rejection_reasons());
-    "palisade_resource_rejection_gap_entries", "Log entries between a rejected token and the lowest accepted one"
+    "palisade_resource_rejection_gap_entries", "Distance in log entries from a rejected token to the lowest accepted token"
         // 1 to 1,000,000
         => rejection_gap: Histogram = Histogram::new(exponential_buckets(1.0, 10.0, 7));
-    "palisade_rejection_storms_active", "Stale holders that keep repeating rejected writes"
+    "palisade_rejection_storms_active", "Stale holders that keep retrying rejected writes"
         => storms_active: Gauge;
-    "palisade_rejection_storms_total", "Rejection storms that began while this node led"
+    "palisade_rejection_storms_total", "Rejection storms that began while this node was the leader"
         => storms: Counter;
     "palisade_streams", "Open session streams"
         => streams: Gauge;
-    "palisade_watch_streams", "Open watches and floor watches"
+    "palisade_watch_streams", "Open watches, including token floor watches"
         => watch_streams: Gauge;
-    "palisade_watch_streams_dropped_total", "Watches closed because their client didn't read them"
+    "palisade_watch_streams_dropped_total", "Watches closed because the client wasn't reading their events"
         => watch_streams_dropped: Counter;
-    "palisade_watch_resyncs_total", "Times that a watch missed events and got the current state instead"
+    "palisade_watch_resyncs_total", "Times a watch missed events and received the current state instead"
         => watch_resyncs: Counter;
     "palisade_authentication_failures_total", "Requests without a valid access token or client certificate"
         => authentication_failures: Counters = Labeled::new("reason", ["missing", "invalid", "revoked"]);
-    "palisade_permission_denials_total", "Requests that the API refused because the caller lacks a right"
+    "palisade_permission_denials_total", "Requests denied because the caller lacked a permission"
         => permission_denials: Counter;
-    "palisade_requests_total", "Received requests"
+    "palisade_requests_total", "Requests received"
         => requests: Counters = Labeled::new("op", operations::NAMES.iter().copied());
 }
 

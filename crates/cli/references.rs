@@ -138,7 +138,7 @@ fn pages_have_the_tables_of_the_code() {
 fn notes_mention_only_metrics_that_exist() {
     let exposed = metric_rows(&Metrics::default().text()).concat();
     let page = include_str!("../../docs/reference/metrics.md");
-    let of_nodes = page.split("## At the resource").next().unwrap();
+    let of_nodes = page.split("## Resource metrics").next().unwrap();
     for name in of_nodes.split('`').filter(|code| code.starts_with("palisade_")) {
         assert!(exposed.contains(&format!("`{name}`")), "no node exposes {name}");
     }

@@ -168,8 +168,7 @@ mod tests {
             .iter()
             .flat_map(|page| page.lines())
             .filter_map(|line| line.strip_prefix("| `")?.split('`').next());
-        let in_text =
-            tables[0].split("## Errors of a resource").nth(1).unwrap().split('`').skip(1).step_by(2);
+        let in_text = tables[0].split("## Resource errors").nth(1).unwrap().split('`').skip(1).step_by(2);
         let documented: Vec<&str> = in_rows.chain(in_text).filter(is_name).collect();
         let missing: Vec<_> = documented.iter().filter(|name| !known.contains(name)).collect();
         assert!(missing.is_empty(), "{missing:?}");

@@ -9,10 +9,7 @@ use super::{WIDTH, heading};
 const GROUPS: [(&str, &[&str]); 7] = [
     ("Use locks", &["lock", "check", "elect", "context"]),
     ("Run a cluster", &["dev", "key", "serve", "doctor", "bench"]),
-    (
-        "Inspect locks",
-        &["status", "locks", "who", "why", "watch", "history", "incidents", "sessions", "top"],
-    ),
+    ("Inspect locks", &["status", "locks", "who", "why", "watch", "history", "incidents", "sessions", "top"]),
     ("Administer a cluster", &["access", "admin", "backup", "restore", "config"]),
     ("Test your fencing", &["demo", "conform", "drill"]),
     ("Integrations", &["fence", "bucket", "jobs", "shards"]),

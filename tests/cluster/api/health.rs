@@ -12,7 +12,7 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 /// Returns the metrics that `docs/reference/metrics.md` lists.
 fn documented_metrics() -> Vec<String> {
     let page = include_str!("../../../docs/reference/metrics.md");
-    let of_nodes = page.split("## At the resource").next().unwrap();
+    let of_nodes = page.split("## Resource metrics").next().unwrap();
     let rows = of_nodes.lines().filter_map(|line| line.strip_prefix("| `palisade_"));
     rows.filter_map(|row| Some(format!("palisade_{}", row.split_once('`')?.0))).collect()
 }

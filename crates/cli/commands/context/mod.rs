@@ -21,8 +21,7 @@ use crate::files;
 
 /// `palisade context`
 #[derive(Debug, Args)]
-#[command(
-    after_long_help = "\
+#[command(after_long_help = "\
 A context is a JSON file that contains the node addresses, the cluster's CA certificate and an access token.
 
 Commands use the context given by --context or PALISADE_CONTEXT, and --endpoints overrides that context's addresses. If you \
@@ -32,8 +31,7 @@ these, they use the selected context.
 A NAME|FILE that contains a slash or a dot is treated as a file. Any other value is the name of a context in \
 ~/.config/palisade.
 
-Exit codes: 0 done, 2 invalid arguments or files."
-)]
+Exit codes: 0 done, 2 invalid arguments or files.")]
 pub(crate) struct ContextArgs {
     #[command(subcommand)]
     command: Option<ContextCommand>,

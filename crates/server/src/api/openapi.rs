@@ -41,8 +41,7 @@ fn document() -> Value {
         ),
     ] {
         let response = json!({ "description": text, "content": { media_type: {} } });
-        let responses =
-            json!({ "200": response, "default": { "description": "The node is not ready or could not serve the request." } });
+        let responses = json!({ "200": response, "default": { "description": "The node is not ready or could not serve the request." } });
         paths.insert(
             path.to_owned(),
             json!({ "get": { "operationId": name, "security": [], "responses": responses } }),
@@ -67,8 +66,7 @@ fn methods(row: &HttpOperation, schemas: &mut Schemas) -> Value {
         json!({ "application/json": { "schema": schemas.reference(row.response, Direction::Response) } });
     let mut common = json!({ "responses": responses(&response) });
     if schemas.properties(row.response, Direction::Response).contains_key("queue_position") {
-        common["responses"]["202"] =
-            json!({ "description": "The request is still waiting for the lock. Call again.", "content": response });
+        common["responses"]["202"] = json!({ "description": "The request is still waiting for the lock. Call again.", "content": response });
     }
     if !row.needs_credential {
         common["security"] = json!([]);

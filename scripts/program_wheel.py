@@ -16,7 +16,7 @@ METADATA = """\
 Metadata-Version: 2.4
 Name: palisade-locks-server
 Version: {version}
-Summary: The program `palisade`: the server and command-line client of a lock service with fencing tokens
+Summary: Server and CLI for Palisade, a distributed lock service with fencing tokens
 License-Expression: MIT OR Apache-2.0
 License-File: LICENSE-APACHE
 License-File: LICENSE-MIT

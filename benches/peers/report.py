@@ -1,14 +1,14 @@
 #!/usr/bin/env python3
-"""Makes tables and a picture from the results of ./compare.
+"""Generates tables and a chart from the results of ./compare.
 
     ./report.py data/*.jsonl [--into PAGE] [--plot FILE]
 
-A *round* measures every service once. The speed of a machine changes over time, so ratios between services are only taken within
-a round. The tables show the median of these ratios, the lowest and the highest. README.md explains the workloads W1 to W6.
-A *peer* is a service that Palisade is compared with. The peer `floor` is the *bare log*, which only replicates entries and so
-shows what the machine can do at most. It has nothing to do with token floors.
+A *round* measures every service once. Because a machine's speed changes over time, services are only compared within a round, and
+the tables show the median, lowest and highest of these ratios. README.md explains the workloads W1 to W6.
+A *peer* is a service that Palisade is compared with. The peer `floor` is the replication-only baseline, which shows the most that
+the machine can do. It appears only in the detailed tables, and is unrelated to token floors.
 
-A measurement is *void* if it failed, a lock had two holders, or over 1 % of its requests failed. It is listed, but doesn't count.
+A measurement is *void* if it failed, a lock had two holders, or over 1% of its requests failed. It is listed, but doesn't count.
 """
 import argparse
 import json
@@ -24,9 +24,9 @@ PALISADE_BACKENDS = ["palisade", "palisade-stay", "palisade-unary"]
 CLIENTS = [
     ("Go", "go", "go-etcd", "etcd's Go client", [1, 64, 256]),
     ("Python", "python", "python-etcd", "python-etcd3", [64]),
-    ("Python", "python", "python-redis", "redis-py, one Redis", [64]),
+    ("Python", "python", "python-redis", "redis-py, single-node Redis", [64]),
     ("Java", "java", "java-zk", "Curator, ZooKeeper", [64]),
-    ("Node.js", "node", "node-redis", "node-redis, one Redis", [64]),
+    ("Node.js", "node", "node-redis", "node-redis, single-node Redis", [64]),
 ]
 DRIVERS = {backend for _, *backends, _, _ in CLIENTS for backend in backends} | {"command", "command-etcd"}
 # A measurement is void if more than this fraction of its requests failed.
@@ -61,13 +61,13 @@ MEASURES = {
     "cycle_flushes": ("w1", "W1 fsyncs per cycle, all nodes", "", "less", flushes),
     "cycle_bytes": ("w1", "W1 disk writes per cycle", "KB", "less", field("m/dev_write_b_per", 1e-3)),
     "cycle_memory": ("w1", "W1 memory of all nodes", "MB", "less", field("m/srv_pss_mb")),
-    "leader_cycles": ("w1-leader", "W1 cycles, all connections at the leader", "/s", "more", field("m/rate")),
+    "leader_cycles": ("w1-leader", "W1 cycles, all connections to the leader", "/s", "more", field("m/rate")),
     "handoffs": ("w2", "W2 handovers", "/s", "more", field("m/rate")),
     "handoff_p50": ("w2", "W2 handover p50", "ms", "less", field("handoff_us/p50", 1e-3)),
     "handoff_p99": ("w2", "W2 handover p99", "ms", "less", field("handoff_us/p99", 1e-3)),
     "handoff_flushes": ("w2", "W2 fsyncs per handover, all nodes", "", "less", flushes),
-    "keepalive_cpu": ("w3", "W3 server CPU for 1,000 keepalives", "ms", "less", field("steady/srv_cpu_per_1k", 1e3)),
-    "keepalives": ("w3", "W3 keepalives at full speed", "/s", "more", field("flat/rate")),
+    "keepalive_cpu": ("w3", "W3 server CPU per 1,000 keepalives", "ms", "less", field("steady/srv_cpu_per_1k", 1e3)),
+    "keepalives": ("w3", "W3 peak keepalive throughput", "/s", "more", field("flat/rate")),
     "opened": ("w3", "W3 leases opened", "/s", "more", field("opens_per_s")),
     "lease_memory": ("w3", "W3 memory of all nodes per lease", "KB", "less", field("kb_per_lease")),
     "killed": ("w4-kill", "W4 SIGKILL of the leader, time to the next grant", "s", "less", field("first_grant_s")),
@@ -82,7 +82,7 @@ MEASURES = {
     "crowd": ("w6", "W6 time to the next grant", "s", "less", field("first_grant_s")),
     "crowd_renewed": ("w6", "W6 time until all sessions are renewed", "s", "less", field("renewed_s")),
     "memory": ("memory", "Memory of all nodes after the run", "MB", "less", field("pss_mb")),
-    "memory_anon": ("memory", "Of this, anonymous memory", "MB", "less", field("anon_mb")),
+    "memory_anon": ("memory", "Anonymous memory of all nodes after the run", "MB", "less", field("anon_mb")),
 }
 
 # What Palisade should reach: backend, measure, tasks, peer, comparison, limit. The limit applies to Palisade's value divided by
@@ -119,23 +119,25 @@ TARGETS = [
 
 # The rows of the summary: backend, measure, tasks, label.
 HEADLINES = [
-    ("palisade", "cycles", 1, "acquire and release, 1 task"),
-    ("palisade", "cycles", 64, "acquire and release, 64 tasks"),
-    ("palisade", "cycles", 256, "acquire and release, 256 tasks"),
-    ("palisade", "cycles", 1024, "acquire and release, 1,024 tasks"),
-    ("palisade-unary", "cycles", 64, "with unary gRPC calls, 64 tasks"),
-    ("palisade", "cycle_p99", 64, "p99 latency of a cycle, 64 tasks"),
-    ("palisade", "cycle_cpu", 64, "server CPU per cycle, 64 tasks"),
-    ("palisade", "handoffs", 32, "handovers of one lock, 32 waiters"),
-    ("palisade", "checks", 256, "token checks, 256 tasks"),
-    ("palisade", "keepalive_cpu", 10000, "server CPU for 1,000 keepalives"),
-    ("palisade", "opened", 10000, "opening 10,000 sessions"),
-    ("palisade", "killed", 24, "leader killed, time to next grant"),
-    ("palisade", "stopped", 24, "leader frozen, time to next grant"),
-    ("palisade-stay", "stopped", 24, "the same, clients stay at their node"),
-    ("palisade", "memory", 0, "memory of all nodes after the run"),
+    ("palisade", "cycles", 1, "Cycles, 1 task"),
+    ("palisade", "cycles", 64, "Cycles, 64 tasks"),
+    ("palisade", "cycles", 256, "Cycles, 256 tasks"),
+    ("palisade", "cycles", 1024, "Cycles, 1,024 tasks"),
+    ("palisade-unary", "cycles", 64, "Cycles with unary gRPC, 64 tasks"),
+    ("palisade", "cycle_p99", 64, "p99 cycle latency, 64 tasks"),
+    ("palisade", "cycle_cpu", 64, "Server CPU per cycle, 64 tasks"),
+    ("palisade", "handoffs", 32, "Lock handovers, 32 waiters"),
+    ("palisade", "checks", 256, "Token checks, 256 tasks"),
+    ("palisade", "keepalive_cpu", 10000, "Server CPU per 1,000 keepalives"),
+    ("palisade", "opened", 10000, "Opening 10,000 sessions"),
+    ("palisade", "killed", 24, "Failover, leader killed"),
+    ("palisade", "stopped", 24, "Failover, leader frozen"),
+    ("palisade-stay", "stopped", 24, "Failover, frozen, pinned clients"),
+    ("palisade", "memory", 0, "Total memory after the run"),
 ]
-PEERS = {"etcd-lock": "etcd", "zk": "ZooKeeper", "redis-always": "one Redis", "floor": "the bare log"}
+PEERS = {"etcd-lock": "etcd", "zk": "ZooKeeper", "redis-always": "Redis"}
+# Column headers of the detailed tables, for backends whose names would mislead.
+COLUMNS = {"floor": "floor (baseline)"}
 
 
 def number(value):
@@ -245,8 +247,8 @@ def markdown(head, rows):
 def describe_machine(results):
     machine = results.machine
     return machine and (
-        f"{machine['cores']} cores ({machine['processor']}), {machine['memory']} of memory, Linux {machine['kernel']}, "
-        f"data on {machine['filesystem']}; {machine['date']}. Versions: {'; '.join(machine['versions'])}. Command:\n\n"
+        f"Hardware: {machine['cores']} cores ({machine['processor']}), {machine['memory']} of memory, Linux {machine['kernel']}, "
+        f"data on {machine['filesystem']}. Date: {machine['date']}. Versions: {'; '.join(machine['versions'])}. Command:\n\n"
         f"    {machine['command']}\n")
 
 
@@ -263,8 +265,8 @@ def targets(results):
         return None
     few = f" With fewer than {ROUNDS_MIN} rounds the result is preliminary." if len(results.rounds) < ROUNDS_MIN else ""
     reached = sum(row[3] == "reached" for row in rows)
-    return (f"**Targets**: {reached} of {len(rows)} reached. Measured: the median of the rounds (lowest–highest; rounds). Ratios are "
-            f"taken within a round.{few}\n\n" + markdown(["row", "target", "measured", ""], rows))
+    return (f"**Targets**: {reached} of {len(rows)} reached. Each measurement is shown as median (lowest–highest; rounds), and "
+            f"ratios are calculated within a round.{few}\n\n" + markdown(["Metric", "Target", "Measured", "Result"], rows))
 
 
 def clients(results):
@@ -273,7 +275,7 @@ def clients(results):
              results.ratio("cycles", tasks, own, peer).range(count=False), results.of("client_cpu", tasks, own).median_text(),
              results.of("cycle_cpu", tasks, own).median_text()]
             for label, own, peer, called, counts in CLIENTS for tasks in counts if results.of("cycles", tasks, own)]
-    head = ["client", "tasks", "cycles/s", "compared with", "times as many", "client CPU, ms", "nodes' CPU, ms"]
+    head = ["Client", "Tasks", "Cycles/s", "Compared with", "Relative throughput", "Client CPU (ms)", "Server CPU (ms)"]
     return markdown(head, rows) if rows else ""
 
 
@@ -283,7 +285,7 @@ def commands(results: Results) -> str:
     if not ratio.values:
         return ""
     milliseconds = number(1000 / results.of("cycles", 1, "command").median())
-    return f"`palisade lock NAME -- true` takes {milliseconds} ms, and `etcdctl lock` {ratio.range(count=False)} times as long.\n"
+    return f"`palisade lock NAME -- true` takes {milliseconds} ms, and `etcdctl lock` takes {ratio.range(count=False)} times as long.\n"
 
 
 def crowds(results: Results) -> str:
@@ -294,7 +296,7 @@ def crowds(results: Results) -> str:
     if not growth:
         return ""
     seconds = results.of("crowd", 1000, "palisade").median_text()
-    return f"With 1,000 clients, a failover takes {seconds} s, which is {growth.range(count=False)} times as long as with 100.\n"
+    return f"With 1,000 clients, failover takes {seconds} s, or {growth.range(count=False)} times as long as with 100 clients.\n"
 
 
 def tables(results, published=False):
@@ -303,19 +305,22 @@ def tables(results, published=False):
     ours, peers = [b for b in backends if b in PALISADE_BACKENDS], [b for b in backends if b not in PALISADE_BACKENDS]
     rows = [(measure, tasks) for measure, definition in MEASURES.items()
             for tasks in sorted({tasks for workload, tasks, _ in results.tried if workload == definition[0]})]
+    columns = [COLUMNS.get(peer, peer) for peer in peers]
     sections = [] if published else [describe_machine(results), targets(results), clients(results), commands(results), crowds(results)]
     for own in ours:
         ratios = [(row, [results.ratio(*row, own, peer) for peer in peers]) for row in rows]
-        ratios = [[title(*row), MEASURES[row[0]][3], *(cell.range() for cell in cells)] for row, cells in ratios if any(cells)]
+        ratios = [[title(*row), "higher" if MEASURES[row[0]][3] == "more" else "lower", *(cell.range() for cell in cells)]
+                  for row, cells in ratios if any(cells)]
         if ratios:
-            sections.append(f"**{own}** divided by each peer, within a round: median (lowest–highest; rounds).\n\n"
-                            + markdown([own, "better is", *(f"÷ {peer}" for peer in peers)], ratios))
+            sections.append(f"Each cell divides the result of **{own}** by the other backend's result in the same round, and shows\n"
+                            "the median (lowest–highest; number of rounds).\n\n"
+                            + markdown(["Metric", "Better if", *(f"÷ {column}" for column in columns)], ratios))
     medians = [(row, [results.of(*row, backend) for backend in ours + peers]) for row in rows]
     medians = [[", ".join(filter(None, [title(*row), MEASURES[row[0]][2]])), *(cell.median_text() for cell in cells)]
                for row, cells in medians if any(cells)]
-    sections.append("Medians of the rounds. They depend on the machine, so use the ratios above to compare.\n\n"
-                    + markdown(["", *ours, *peers], medians))
-    for head, lines in [("Void measurements", results.void), ("Errors in measurements that count", results.errors)]:
+    sections.append("The absolute values below are medians across rounds. They depend on the machine, so use the ratios for comparisons.\n\n"
+                    + markdown(["Metric", *ours, *columns], medians))
+    for head, lines in [("Void measurements", results.void), ("Errors in valid measurements", results.errors)]:
         if lines:
             sections.append(f"{head}:\n\n" + "".join(f"- {' '.join(line.splitlines())}\n" for line in lines))
     return "\n".join(filter(None, sections))
@@ -332,30 +337,35 @@ def summary(results, picture):
         rows.append([label, value, *(rounds.range(count=False) for rounds in better.values())])
         ahead = " and ".join(name for name, rounds in better.items() if rounds.median() < 1)
         if ahead:
-            behind[ahead].append(label)
+            behind[ahead].append(label[0].lower() + label[1:])
     sections = [
-        clients(results),
-        commands(results),
-        crowds(results),
-        f"How many times better Palisade with its Rust client is than each peer: the median of {len(results.rounds)} rounds, with the lowest and the "
-        "highest. Below 1, the peer is better.\n\n"
-        + markdown(["", "Palisade", *(f"than {name}" for name in PEERS.values())], rows),
-        picture and f"![How many times better Palisade is than its peers]({picture})\n"]
-    if behind:
-        sections.append("Where others are better than Palisade:\n\n"
-                        + "".join(f"- {ahead}: {'; '.join(labels)}\n" for ahead, labels in sorted(behind.items())))
+        f"These results use Palisade's Rust client. Each ratio is the median of {len(results.rounds)} rounds, with the range in parentheses.\n"
+        "A ratio above 1 always favors Palisade, so for time and memory it divides the other service's result by Palisade's.\n\n"
+        + markdown(["Metric", "Palisade", *(f"vs. {name}" for name in PEERS.values())], rows),
+        picture and f"![{CHART_TITLE}]({picture})\n"]
+    sections += [f"Palisade loses to {ahead} in these rows: {'; '.join(labels)}.\n" for ahead, labels in sorted(behind.items())]
     return "\n".join(filter(None, [*sections, describe_machine(results)]))
 
 
+def overview(results, picture):
+    """Returns the generated blocks of docs/performance.md by name. They are separate so that each can follow its own heading."""
+    return {
+        "summary": summary(results, picture),
+        "clients": "\n".join(filter(None, [clients(results), commands(results)])),
+        "failover": crowds(results),
+    }
+
+
+CHART_TITLE = "Palisade's performance relative to other services"
 STYLE = """
 text { font: 12px ui-sans-serif, system-ui, -apple-system, 'Segoe UI', Helvetica, Arial, sans-serif; fill: #1f2328 }
 .title { font-size: 15px; font-weight: 600 } .small { font-size: 11px; fill: #59636e } .value { font-size: 10px }
 .panel { fill: #ffffff; stroke: #d1d9e0 } .rail { stroke: #d1d9e0 } .one { stroke: #59636e } .spread { stroke: #1f2328 }
-.etcd-lock { fill: #218bff } .zk { fill: #2da44e } .redis-always { fill: #e5534b } .floor { fill: #8c959f }
+.etcd-lock { fill: #218bff } .zk { fill: #2da44e } .redis-always { fill: #e5534b }
 @media (prefers-color-scheme: dark) {
 text { fill: #e6edf3 } .small { fill: #9198a1 } .panel { fill: #0d1117; stroke: #3d444d } .rail { stroke: #3d444d }
 .one { stroke: #9198a1 } .spread { stroke: #e6edf3 }
-.etcd-lock { fill: #316dca } .zk { fill: #347d39 } .redis-always { fill: #c93c37 } .floor { fill: #636e7b }
+.etcd-lock { fill: #316dca } .zk { fill: #347d39 } .redis-always { fill: #c93c37 }
 }
 """
 
@@ -371,7 +381,7 @@ def plot(results):
     logs = [math.log10(value) for _, bars in rows for _, rounds in bars for value in rounds.values]
     least, most = min([-1, *logs]) - 0.1, max([1, *logs]) + 0.1
     bottom = top + sum(len(bars) * step + gap for _, bars in rows)
-    name, svg = "How many times better Palisade is than its peers", []
+    name, svg = f"{CHART_TITLE} (above 1 favors Palisade)", []
 
     def x(value):
         return left + (math.log10(value) - least) / (most - least) * (right - left)
@@ -380,18 +390,18 @@ def plot(results):
         svg.append(f'<text class="{kind}" x="{x_:.1f}" y="{y_:.1f}" text-anchor="{anchor}">{text}</text>')
 
     svg.append(f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{bottom + 16}" viewBox="0 0 {width} {bottom + 16}" '
-               f'role="img" aria-labelledby="title desc">\n<title id="title">{name}</title>\n<desc id="desc">Ratios within '
-               f"{len(results.rounds)} rounds; benches/RESULTS.md has the same numbers in a table.</desc>\n<style>{STYLE}</style>\n"
+               f'role="img" aria-labelledby="title desc">\n<title id="title">{name}</title>\n<desc id="desc">Median ratios of '
+               f"{len(results.rounds)} rounds. docs/performance.md lists the same numbers in a table.</desc>\n<style>{STYLE}</style>\n"
                f'<rect class="panel" x="0.5" y="0.5" width="{width - 1}" height="{bottom + 15}" rx="8"/>')
     add_text("title", "start", 16, 26, name)
     for at_, (peer, called) in enumerate(PEERS.items()):
         svg.append(f'<rect class="{peer}" x="{16 + 112 * at_}" y="38" width="10" height="10"/>')
-        add_text("small", "start", 31 + 112 * at_, 47, f"than {called}")
-    add_text("small", "end", width - 16, 47, f"median of {len(results.rounds)} rounds, with the lowest and highest")
+        add_text("small", "start", 31 + 112 * at_, 47, f"vs. {called}")
+    add_text("small", "end", width - 16, 47, f"Bars show the median of {len(results.rounds)} rounds, and lines show the range")
     for power in range(math.ceil(least), math.floor(most) + 1):
         at_ = x(10**power)
         svg.append(f'<path class="{"rail" if power else "one"}" d="M{at_:.1f} {top - 8}V{bottom - gap / 2}"/>')
-        add_text("small", "middle", at_, top - 14, f"{10**power:g}" if power else "1: equal")
+        add_text("small", "middle", at_, top - 14, f"{10**power:g}" if power else "1 (equal)")
     y = top
     for label, bars in rows:
         add_text("", "end", left - 52, y + (len(bars) * step - step + bar) / 2 + 4, label)
@@ -429,12 +439,12 @@ def main():
     parser.add_argument("results", nargs="+", type=argparse.FileType(encoding="utf8"))
     parser.add_argument("--into", metavar="PAGE", help="write the summary and the tables into this page instead of printing the tables")
     parser.add_argument("--tables", metavar="PAGE", help="with --into: write the detailed tables into this page")
-    parser.add_argument("--plot", metavar="FILE", help="write the picture of the summary to this file")
+    parser.add_argument("--plot", metavar="FILE", help="write the summary chart to this file")
     options = parser.parse_args()
     results = Results(json.loads(line) for file in options.results for line in file)
     if options.into:
         picture = options.plot and os.path.relpath(options.plot, os.path.dirname(options.into) or ".")
-        fill(options.into, {"summary": summary(results, picture)})
+        fill(options.into, overview(results, picture))
         fill(options.tables or options.into, {"tables": tables(results, published=True)})
     else:
         print(tables(results), end="")

@@ -45,16 +45,24 @@ class Report(unittest.TestCase):
     def test_published_tables_have_no_targets(self):
         results = report.Results([line("palisade", 100), line("etcd-lock", 10)])
         self.assertIn("**Targets**", report.tables(results))
-        self.assertTrue(report.tables(results, published=True).startswith("**palisade** divided by each peer"))
+        self.assertTrue(report.tables(results, published=True).startswith("Each cell divides the result of **palisade** by"))
 
     def test_summary_and_picture_show_where_a_peer_is_better(self):
         rates = {"palisade": 100, "etcd-lock": 10, "redis-always": 101, "floor": 200}
         results = report.Results([line(*pair) for pair in rates.items()])
         text = report.summary(results, "peers.svg")
-        self.assertIn("- one Redis and the bare log: acquire and release, 64 tasks\n", text)
-        self.assertIn("| 100 /s | 10.0 (10.0–10.0) | – | 0.99 (0.99–0.99) | 0.50 (0.50–0.50) |", text)
+        self.assertIn("Palisade loses to Redis in these rows: cycles, 64 tasks.\n", text)
+        self.assertIn("| 100 /s | 10.0 (10.0–10.0) | – | 0.99 (0.99–0.99) |\n", text)
         # The scale goes from about 0.1 to about 10, so etcd's bar starts in the middle (at 1) and ends at 10.
         self.assertIn('<rect class="etcd-lock" x="550.0" y="84" width="241.8" height="10"/>', report.plot(results))
+
+    def test_the_baseline_is_only_in_the_detailed_tables(self):
+        results = report.Results([line("palisade", 100), line("etcd-lock", 10), line("floor", 200)])
+        text = report.tables(results, published=True)
+        self.assertIn("| ÷ etcd-lock | ÷ floor (baseline) |", text)
+        self.assertIn("| higher | 10.0 (10.0–10.0; 1) | 0.50 (0.50–0.50; 1) |", text)
+        self.assertNotIn("0.50", report.summary(results, None))
+        self.assertNotIn("floor", report.plot(results))
 
     def test_each_client_is_compared_with_its_own_peer(self):
         results = report.Results([line("go", 90), line("go-etcd", 30), line("etcd-lock", 10)])
@@ -62,12 +70,18 @@ class Report(unittest.TestCase):
 
     def test_a_command_is_shown_as_a_time(self):
         results = report.Results([line("command", 50, tasks=1), line("command-etcd", 25, tasks=1)])
-        self.assertIn("takes 20.0 ms, and `etcdctl lock` 2.00 (2.00–2.00) times as long", report.summary(results, None))
+        text = report.overview(results, None)["clients"]
+        self.assertIn("takes 20.0 ms, and `etcdctl lock` takes 2.00 (2.00–2.00) times as long", text)
 
     def test_failovers_of_two_sizes_are_compared(self):
         times = {100: 0.2, 1000: 0.5}
         results = report.Results([line("palisade", 0, workload="w6", tasks=size, first_grant_s=times[size]) for size in times])
-        self.assertIn("takes 0.50 s, which is 2.50 (2.50–2.50) times", report.summary(results, None))
+        self.assertIn("takes 0.50 s, or 2.50 (2.50–2.50) times", report.overview(results, None)["failover"])
+
+    def test_the_published_page_has_each_block(self):
+        text = (pathlib.Path(__file__).resolve().parents[2] / "docs/performance.md").read_text(encoding="utf8")
+        for name in report.overview(report.Results([]), None):
+            self.assertEqual(text.count(f"<!-- compare {name}: begin -->"), 1, name)
 
     def test_blocks_of_a_page_are_replaced(self):
         text = "a\n<!-- compare summary: begin -->\nold\n<!-- compare summary: end -->\nb\n"

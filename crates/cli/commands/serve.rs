@@ -97,7 +97,7 @@ pub(crate) struct ServeArgs {
         help_heading = "Certificates"
     )]
     pub(crate) peer_tls: Option<PathBuf>,
-    /// Log each change and each denied request to stderr as a line of JSON
+    /// Log each change and each refused request to stderr as a line of JSON
     #[arg(long, env = "PALISADE_AUDIT", value_parser = boolean, hide_short_help = true)]
     pub(crate) audit: bool,
     /// Interval between leader heartbeats (at most 1s)

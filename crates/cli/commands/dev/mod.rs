@@ -37,7 +37,7 @@ pub(crate) struct DevArgs {
     /// Disable TLS and access tokens; anyone who can reach a node controls the cluster
     #[arg(long)]
     pub(crate) insecure: bool,
-    /// Log each change and each denied request to stderr as a line of JSON
+    /// Log each change and each refused request to stderr as a line of JSON
     #[arg(long)]
     pub(crate) audit: bool,
     /// Command to run against a private cluster, such as your tests; palisade returns its exit code

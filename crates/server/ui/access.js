@@ -24,14 +24,14 @@ export function signInForm(message, signIn) {
     h('input', { id: 'access-token', type: 'password', autocomplete: 'off', required: true }),
     h('p', { class: 'bad', role: 'alert' }, message),
     h('button', { class: 'primary' }, 'Sign in'),
-    note('The access token stays in this tab, and is sent only to this node.'),
+    note('The access token stays in this tab and is sent only to this node.'),
   );
 }
 
 /** Explains that a principal sees no locks. An empty list would look as if there were none. */
 export const noRightToObserve = ({ principal }) =>
   note(
-    phrase`${named(principal)} may not observe any lock. An admin can allow it: `,
+    phrase`${named(principal)} doesn’t have permission to observe any locks. An admin can grant it: `,
     h('code', `palisade access allow ${principal} 'observe *'`),
   );
 
@@ -43,7 +43,7 @@ export const partialView = ({ principal, rights }) =>
 /** Returns a placeholder for data that hasn't arrived: "Loading…", or the reason why loading has failed. */
 export function pending({ problem }) {
   if (!problem) return note('Loading…');
-  if (problem.title === 'NO_QUORUM') return note('This is unknown while the cluster has no quorum.');
-  const outcome = problem.status === 403 ? 'No permission' : 'Could not load this';
+  if (problem.title === 'NO_QUORUM') return note('This information is unavailable while the cluster has no quorum.');
+  const outcome = problem.status === 403 ? 'Permission denied' : 'Could not load this';
   return note(`${outcome}: ${problem.message}`);
 }

@@ -11,8 +11,8 @@ export function askToBreak(lock, { client, slot, token, mode }) {
   const loses = mode === 'shared' ? 'All shared holders lose' : phrase`${named(client)} loses`;
   ask({
     question: phrase`Break ${named(lock)}?`,
-    effect: phrase`${loses} the lock with token ${token}, but may continue to work for a while. So nobody can acquire
-      it until the holder’s TTL and lock-delay have passed.`,
+    effect: phrase`${loses} the lock with fencing token ${token} but may keep working for a while, so nobody can
+      acquire it until the holder’s TTL and lock-delay have passed.`,
     verb: 'Break the lock',
     send: () => post('break_lock', { lock, slot, token }),
   });
@@ -21,8 +21,8 @@ export function askToBreak(lock, { client, slot, token, mode }) {
 export function askToEndSession({ client, session }) {
   ask({
     question: phrase`End the session of ${named(client)}?`,
-    effect: `Session ${session} loses all its locks, not only this one, and leaves all queues. The client may continue
-      to work for a while. So nobody can acquire these locks until its TTL and their lock-delays have passed.`,
+    effect: `Session ${session} loses all its locks, not only this one, and leaves all queues. The client may keep
+      working for a while, so nobody can acquire these locks until its TTL and their lock-delays have passed.`,
     verb: 'End the session',
     send: () => post('end_session', { session }),
   });
@@ -32,7 +32,7 @@ function explain({ title, status, isFinal, message }) {
   // The cluster also returns these errors for a retry, if the first attempt has succeeded.
   if (title === 'NOT_HELD' || status === 410) return 'This hold has already ended.';
   return isFinal
-    ? `The cluster refused this: ${message}`
+    ? `The cluster rejected the request: ${message}`
     : `The outcome is unknown: ${message}. You can safely try again.`;
 }
 

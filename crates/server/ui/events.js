@@ -12,20 +12,20 @@ const AROUND_MS = 15_000;
 /** The end reasons of waits. Each text continues "X stopped waiting: …". */
 const WAIT_ENDS = {
   ...LOSSES,
-  timed_out: 'its timeout passed',
+  timed_out: 'its request timed out',
   deadlocked: 'it was part of a deadlock',
-  refused: 'the cluster refused its request',
+  refused: 'the cluster rejected its request',
 };
 
 /** The texts of events that don't begin or end a span. */
 const OTHER_EVENTS = {
   broken: ({ by }) => phrase`${named(by)} broke the lock`,
   capacity_set: ({ capacity }) => `An admin set the capacity to ${capacity}`,
-  floor_confirmed: ({ by }) => phrase`${named(by)} confirmed that it rejects the old token`,
+  floor_confirmed: ({ by }) => phrase`${named(by)} confirmed that it rejects the old fencing token`,
 };
 
 function releaseText({ from, to, run }) {
-  if (run?.outcome === 'skipped') return phrase`skipped the job for ${named(run.key)}, which was done`;
+  if (run?.outcome === 'skipped') return phrase`skipped the job for ${named(run.key)}, which was already done`;
   const done = isCutShort(run) ? 'was cut short' : 'was done';
   const job = run && phrase`; the job for ${named(run.key)} ${run.outcome === 'done' ? done : 'failed'}`;
   return [`released the lock after ${duration(to - from)}`, job];
@@ -45,11 +45,11 @@ function* rowsOf({ gap, holds, waits, delays, accepted, late }, events) {
     if (event.kind in OTHER_EVENTS) yield row(event.at, event, () => OTHER_EVENTS[event.kind](event));
   }
   for (const wait of waits) {
-    if (wait.from < wait.to) yield byClient(wait.from, wait, 'began to wait');
+    if (wait.from < wait.to) yield byClient(wait.from, wait, 'started waiting');
     if (wait.ended) yield byClient(wait.to, wait, `stopped waiting: ${WAIT_ENDS[wait.ended] ?? 'it gave up'}`);
   }
   for (const hold of holds) {
-    if (hold.queuedAt) yield byClient(hold.queuedAt, { client: hold.client }, 'began to wait');
+    if (hold.queuedAt) yield byClient(hold.queuedAt, { client: hold.client }, 'started waiting');
     if (hold.isLost) yield byClient(hold.to, hold, `lost the lock: ${LOSSES[hold.ended]}`, 'warn');
     else if (hold.ended && hold.ended !== 'forgotten') yield byClient(hold.to, hold, releaseText(hold));
   }
@@ -60,11 +60,11 @@ function* rowsOf({ gap, holds, waits, delays, accepted, late }, events) {
     }
   }
   for (const hold of holds) {
-    yield byClient(hold.from, hold, hold.slot ? `got slot ${hold.slot}` : 'got the lock');
+    yield byClient(hold.from, hold, hold.slot ? `acquired slot ${hold.slot}` : 'acquired the lock');
     if (hold.last_heard_at_us) yield byClient(hold.silentSince, hold, 'was last heard from');
   }
   const byResource = (at, write, text, tone) =>
-    row(at, write, () => phrase`${named(write.resource)} ${text} of ${named((write.hold ?? write).client)}`, tone);
+    row(at, write, () => phrase`${named(write.resource)} ${text} from ${named((write.hold ?? write).client)}`, tone);
   for (const write of accepted) {
     yield byResource(write.from, write, `accepted ${write.count ? plural(write.count, 'write') : 'writes'}`);
   }
@@ -77,7 +77,7 @@ function* rowsOf({ gap, holds, waits, delays, accepted, late }, events) {
 /** Returns the table, the latest event first. `shown` has the spans and the time range of the timeline. */
 export function eventTable(name, shown, events) {
   const rows = [...rowsOf(shown, events)].filter(({ at }) => at >= shown.from && at <= shown.to);
-  if (!rows.length) return note('The cluster remembers no event in this time.');
+  if (!rows.length) return note('The cluster has no recorded events in this time range.');
   rows.sort((a, b) => a.at - b.at).reverse();
   const onclick = () => scrollTo(0, 0);
   const line = ({ at, token, tone, text }) =>
@@ -87,7 +87,7 @@ export function eventTable(name, shown, events) {
       h('td', { class: tone }, text()),
       h('td', { class: 'wide mono' }, token || ''),
     );
-  const columns = [column(`Time (${ZONE})`), column('What happened'), column('Token', { class: 'wide' })];
+  const columns = [column(`Time (${ZONE})`), column('What happened'), column('Fencing token', { class: 'wide' })];
   return [
     table('events', columns, rows.slice(0, ROWS_MAX).map(line)),
     rows.length > ROWS_MAX && note(`These are the latest ${ROWS_MAX} events. Zoom in to see earlier ones.`),

@@ -70,7 +70,7 @@ function label(shards) {
 }
 
 function state({ owner, delay, isFailing }) {
-  if (isFailing) return 'Work keeps ending';
+  if (isFailing) return 'Work keeps stopping';
   if (owner) return named(owner.client);
   return delay ? 'No owner: lock-delay' : 'No owner';
 }
@@ -104,7 +104,7 @@ function bars(shard, { range, x, pixels, colorOf }) {
       hold.isLost && hold.to <= range.to && h('svg:line', { class: 'lost', x1: '100%', x2: '100%', y2: '100%' }),
     );
   }
-  const summary = `${number(holds.length)} holds. ${holds.length ? `The last: ${describe(holds.at(-1))}` : ''}`;
+  const summary = `${number(holds.length)} holds. ${holds.length ? `Latest: ${describe(holds.at(-1))}` : ''}`;
   return h(
     'svg:svg',
     { role: 'img', 'aria-label': summary },

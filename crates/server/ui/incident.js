@@ -13,7 +13,7 @@ import { noLateWriteText } from './page-incidents.js';
 import { successorOf } from './story.js';
 
 const RELEASED_END = 'This holder then released the lock.';
-const FORGOTTEN_END = 'The cluster has forgotten how that hold ended.';
+const FORGOTTEN_END = 'The cluster no longer has a record of how that hold ended.';
 
 /**
  * Returns the incident of the hold with this ID, or else the latest one, or null. It searches `shown`, the spans in the
@@ -46,8 +46,8 @@ export function stepsOf({ hold, next, nextWrite, delay, write }, shorten) {
       hold,
       at: hold.from,
       title: 'Lock granted',
-      text: phrase`${named(hold.client)} got the lock with token ${shorten(hold.token)}. Each new holder gets a higher
-        token, and sends it with its writes.`,
+      text: phrase`${named(hold.client)} acquired the lock with fencing token ${shorten(hold.token)}. Each new holder
+        gets a higher token and sends it with its writes.`,
     },
     hold.silentSince && {
       hold,
@@ -56,15 +56,15 @@ export function stepsOf({ hold, next, nextWrite, delay, write }, shorten) {
       title: 'Holder went silent',
       text: phrase`The cluster heard nothing from it after
         ${hold.silentSince === hold.from ? 'the grant' : moment(hold.silentSince)}.
-        ${write ? 'It was frozen or cut off.' : 'It had crashed, or was frozen or cut off.'}`,
+        ${write ? 'It was' : 'It had crashed, or it was'} frozen or partitioned from the cluster.`,
     },
     endStep(hold, delay),
     next && {
       hold: next,
       at: next.from,
       title: 'New holder',
-      text: phrase`${named(next.client)} got the lock with the higher token ${shorten(next.token)}.
-        ${nextWrite && phrase`${named(nextWrite.resource)} accepted what it wrote.`}
+      text: phrase`${named(next.client)} acquired the lock with a higher token, ${shorten(next.token)}.
+        ${nextWrite && phrase`${named(nextWrite.resource)} accepted its writes.`}
         ${next.ended && !next.isLost && (next.ended === 'forgotten' ? FORGOTTEN_END : RELEASED_END)}`,
     },
     write && writeStep(write, shorten),
@@ -75,10 +75,10 @@ export function stepsOf({ hold, next, nextWrite, delay, write }, shorten) {
 function endStep(hold, delay) {
   const position = { hold, at: hold.to };
   if (!hold.isLost) {
-    return { ...position, title: 'Lock released', text: 'It released the lock before its work had ended.' };
+    return { ...position, title: 'Lock released', text: 'It released the lock before its work had finished.' };
   }
   const reason = hold.silentSince
-    ? `After ${silence(hold)}, its lease expired and the cluster took the lock away.`
+    ? `After ${silence(hold)}, its lease expired and the cluster revoked the lock.`
     : `It lost the lock because ${LOSSES[hold.ended]}.`;
   const delayText = delay?.isActive
     ? ' The lock-delay now gives it time to stop.'
@@ -89,7 +89,7 @@ function endStep(hold, delay) {
 function writeStep({ hold, from, resource, count, token, isRejected }, shorten) {
   const outcome = isRejected
     ? `rejected ${count === 1 ? 'the write, so it' : `${plural(count, 'write')}, so they`} did no harm.`
-    : 'accepted this after a write of a newer holder, according to the reported times. Check your data.';
+    : 'accepted it after a write from a newer holder, according to the reported times. Check your data.';
   return {
     hold,
     at: from,

@@ -40,7 +40,7 @@ export function open(page) {
 function view(state, query, width) {
   const { name, data, colorOf, problem } = state;
   if (!data || problem?.status === 403) return [h('h1', named(name || 'Group')), pending(state)];
-  if (!data.shards.length) return [h('h1', named(name || 'Group')), lead('The cluster knows no group with this name.')];
+  if (!data.shards.length) return [h('h1', named(name || 'Group')), lead('No group with this name was found.')];
   // The members get their colors first, so that these differ even if there were many earlier owners.
   const members = memberTable(data, colorOf);
   const incidents = incidentItems(data.incidents, moment).slice(0, INCIDENTS_MAX);
@@ -59,15 +59,15 @@ function header(name, { shards, members }) {
   const slotsWhere = (test) => shards.filter(test).map((shard) => shard.slot);
   const unowned = slotsWhere((shard) => !shard.owner).length;
   const remaining = Math.max(0, ...shards.map((shard) => shard.delay?.remaining_ms ?? 0));
-  const free = members.length ? 'No member asks for more shards.' : 'Start a member.';
+  const free = members.length ? 'No member is requesting more shards.' : 'Start a member.';
   const problems = [
     [
       'No owner',
       slotsWhere((shard) => shard.delay),
-      `The last owner may still write, so a lock-delay runs${remaining ? ` for about ${duration(remaining)}` : ''}.`,
+      `The last owner may still write, so lock-delay applies${remaining ? ` for about ${duration(remaining)}` : ''}.`,
     ],
     ['No owner', slotsWhere((shard) => !shard.owner && !shard.delay && !shard.isFailing), free],
-    ['Failing', slotsWhere((shard) => shard.isFailing), 'The work keeps ending. Read the logs of the last owners.'],
+    ['Failing', slotsWhere((shard) => shard.isFailing), 'The work keeps stopping. Check the recent owners’ logs.'],
   ].filter(([, slots]) => slots.length);
   const item = ([kind, slots, advice]) => h('li', h('strong', `${kind}: ${shardList(slots)}.`), ` ${advice}`);
   const counted = (list, noun) => h('b', plural(list.length, noun).replace(' ', '\u00a0'));
@@ -75,7 +75,7 @@ function header(name, { shards, members }) {
   return h(
     'header',
     h('h1', { class: 'answer' }, h('b', named(shown(name))), size),
-    lead(unowned ? `${number(shards.length - unowned)} of the shards have an owner.` : 'Each shard has an owner.'),
+    lead(unowned ? `${number(shards.length - unowned)} of the shards have an owner.` : 'Every shard has an owner.'),
     problems.length > 0 && h('ul', { class: 'problems' }, problems.map(item)),
   );
 }
@@ -111,14 +111,14 @@ function owners({ name, data, colorOf }, query, width) {
       'div',
       { class: 'head' },
       h('h2', 'Owners'),
-      h('nav', { class: 'choices', 'aria-label': 'Time shown' }, Object.entries(PERIODS).map(period)),
+      h('nav', { class: 'choices', 'aria-label': 'Time range' }, Object.entries(PERIODS).map(period)),
     ),
     isLarge && pages(data.shards.length, page, choice),
     chart(listed, { range, width, colorOf, linkOf }),
-    listed.length < rows.length && note(`${plural(rows.length - listed.length, 'row is', 'rows are')} left out.`),
+    listed.length < rows.length && note(`${plural(rows.length - listed.length, 'row is', 'rows are')} omitted.`),
     data.hasOlder && range.from <= range.knownFrom &&
-      note('The shards have changed often, so earlier holds are left out.'),
-    range.from <= data.gap.to && note('The cluster may have forgotten earlier owners, so an empty row says nothing there.'),
+      note('The shards changed owners often, so earlier holds are omitted.'),
+    range.from <= data.gap.to && note('The cluster may have forgotten earlier owners, so empty parts of a row may be missing data.'),
   );
 }
 
@@ -128,7 +128,7 @@ function pages(count, current, choice) {
   return h(
     'nav',
     { class: 'choices pages', 'aria-label': 'Shards shown' },
-    choice('All, by owners', { page: null }, !current),
+    choice('All, grouped by owner', { page: null }, !current),
     Array.from({ length: Math.ceil(count / ROWS_MAX) }, page),
   );
 }
@@ -153,6 +153,6 @@ function memberTable({ members, may }, colorOf) {
   ];
   return [
     table('members', columns, members.slice(0, MEMBERS_MAX).map(row)),
-    members.length > MEMBERS_MAX && note(`This list has the oldest ${MEMBERS_MAX} of ${number(members.length)}.`),
+    members.length > MEMBERS_MAX && note(`Showing the oldest ${MEMBERS_MAX} of ${number(members.length)}.`),
   ];
 }

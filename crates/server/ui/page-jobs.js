@@ -42,7 +42,7 @@ export function open(page) {
 
   function view({ me }) {
     if (!me.may.includes('observe')) return [h('h1', 'Jobs'), noRightToObserve(me)];
-    const label = { placeholder: 'Job', 'aria-label': 'Find a job by its name' };
+    const label = { placeholder: 'Job', 'aria-label': 'Find a job by name' };
     const input = h('input', { type: 'search', value: text, autocomplete: 'off', spellcheck: 'false', oninput, ...label });
     const found = h('p', { 'aria-live': text ? 'polite' : 'off' }, state.data && count(state.data));
     return [
@@ -82,7 +82,7 @@ const took = ({ hold }) => duration(fromMicros(hold.ended_at_us - hold.granted_a
 function row(job) {
   const { lock, last_success: success, schedule } = job;
   const run = job.running ?? job.last_run;
-  const skipped = () => job.skipped > 0 && h('small', `${plural(job.skipped, 'start')} skipped since`);
+  const skipped = () => job.skipped > 0 && h('small', `${plural(job.skipped, 'invocation')} skipped since`);
   const isBehind = success && (job.late || job.running || hasFailed(job));
   const earlier = isBehind && h('small', { class: 'narrow' }, phrase`last success ${ended(success)}`);
   return h(

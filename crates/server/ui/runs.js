@@ -73,12 +73,12 @@ export function jobHeadline({ late, running, last_run: last }) {
 
 /** Returns a paragraph about the next run and the skipped starts, or null. */
 export function scheduleSummary({ schedule, late, running, skipped }) {
-  const cause = running ? 'It can’t begin until the current one ends.' : 'None has begun, so check the job’s scheduler.';
+  const cause = running ? 'It can’t start until the current run ends.' : 'It hasn’t started, so check the job’s scheduler.';
   const next = () => (late ? phrase`A run was due ${due(schedule)}. ${cause}` : phrase`The next run is due ${due(schedule)}.`);
   const sentences = [
     schedule && phrase`${next()} The schedule is ${scheduleText(schedule)}. `,
-    schedule?.missed_at_us > 0 && phrase`Earlier, no start came for ${moment(fromMicros(schedule.missed_at_us))}. `,
-    skipped > 0 && `${plural(skipped, 'start was', 'starts were')} skipped since the last run.`,
+    schedule?.missed_at_us > 0 && phrase`It missed an earlier run at ${moment(fromMicros(schedule.missed_at_us))}. `,
+    skipped > 0 && `${plural(skipped, 'invocation was', 'invocations were')} skipped since the last run.`,
   ];
   return sentences.some(Boolean) ? h('p', { class: 'schedule' }, sentences) : null;
 }
@@ -95,7 +95,7 @@ export function jobSummary(job) {
   const [latest] = known ? [{ key: known.key, ran: [known] }] : keysOf(job);
   if (!latest) return null;
   const [run] = latest.ran;
-  const where = run && phrase` on ${named(run.hold.client)}. It began ${ago(fromMicros(run.hold.granted_at_us))}`;
+  const where = run && phrase` on ${named(run.hold.client)}. It started ${ago(fromMicros(run.hold.granted_at_us))}`;
   return h(
     'p',
     { class: 'job' },
@@ -109,21 +109,21 @@ export function runSection(name, job) {
   const columns = [
     column('Key'),
     column('Result'),
-    column('Where'),
-    column('Began'),
-    column('Took', { class: 'wide' }),
+    column('Machine'),
+    column('Started'),
+    column('Duration', { class: 'wide' }),
   ];
   return section(
     'Runs',
     table('runs', columns, keys.flatMap((key) => rowsOf(name, key))),
-    keys.some(({ ran }) => ran.length > RUNS_MAX) && note(`Each key has only its last ${RUNS_MAX} runs here.`),
+    keys.some(({ ran }) => ran.length > RUNS_MAX) && note(`Showing only the last ${RUNS_MAX} runs for each key.`),
   );
 }
 
 function rowsOf(name, { key, ran, skipped }) {
   const rows = ran.slice(0, RUNS_MAX).map((run) => runCells(name, run));
   if (!rows.length) {
-    rows.push([h('td', result({ outcome: 'done' })), wideCell('The cluster doesn’t know when and where.')]);
+    rows.push([h('td', result({ outcome: 'done' })), wideCell('The cluster has no record of when or where it ran.')]);
   }
   if (skipped.length) {
     const clients = skipped.slice(0, RUNS_MAX).map((run, i) => [i > 0 && ', ', named(run.hold.client)]);

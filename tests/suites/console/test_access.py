@@ -57,10 +57,10 @@ class Access(ConsoleTest):
             self.tab.sees("is held by owner")
             expect(self.page.locator("main button")).to_have_count(buttons)
         self.cluster.run("access", "disallow", "ada", "observe team/*", "observe foreign")
-        self.tab.sees("No permission: ada may not observe team/b")
+        self.tab.sees("Permission denied: ada may not observe team/b")
         self.inspect("denied")
         self.tab.click("link", "Overview")
-        self.tab.sees("ada may not observe any lock")
+        self.tab.sees("ada doesn’t have permission to observe any locks")
         self.cluster.run("access", "revoke", "ada")
         self.tab.sees("Sign in", "h1")
 
@@ -68,7 +68,7 @@ class Access(ConsoleTest):
         token = scenes.hold(self.cluster, "stuck", "old job")["token"]
         self.tab.open(lock_page("stuck"))
         self.tab.click("button", "Break lock…")
-        self.tab.sees(f"old job loses the lock with token {token}", "dialog")
+        self.tab.sees(f"old job loses the lock with fencing token {token}", "dialog")
         self.inspect("break")
         self.page.keyboard.press("Enter")
         expect(self.page.get_by_role("button", name="Break lock…")).to_be_focused()

@@ -43,7 +43,7 @@ class Groups(ConsoleTest):
         expect(self.page.locator(".members tbody small")).to_have_text([re.compile(r"\d")] * 3)
         frozen.send_signal(signal.SIGSTOP)
         self.tab.sees("orders has 16 shards and 2 members", "h1")
-        self.tab.sees("Each shard has an owner")
+        self.tab.sees("Every shard has an owner")
         expect(self.page.locator(".shards tbody th")).to_have_text([str(shard) for shard in range(16)])
         expect(self.page.locator(".attention li")).to_have_text([re.compile(r"worker-a lost .*shard.* of orders/shards")])
         self.tab.sees(MARKUP, ".members")

@@ -43,7 +43,7 @@ class Jobs(ConsoleTest):
 
         self.tab.click("link", "Jobs")
         self.tab.sees("30 jobs, 2 failed, 1 late")
-        rows = ["✓✗✓✗Failed (exit code 3)", "Cut short", "Late", "on web-2/4000", "2 starts skipped"]
+        rows = ["✓✗✓✗Failed (exit code 3)", "Cut short", "Late", "on web-2/4000", "2 invocations skipped"]
         expect(self.page.locator(".jobs tbody tr")).to_contain_text(rows)
         self.inspect("30-jobs", SIZES)
 

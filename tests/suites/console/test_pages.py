@@ -103,7 +103,7 @@ class Pages(ConsoleTest):
         self.assert_reading_order(
             *("heading billing/invoices is held by billing-2", "heading Timeline", "image Timeline: 2 holds, 1 lost"),
             *("list Steps of the incident", *STEPS, "heading Holder", "heading Queue", "heading Events"),
-            *("cell invoices-db rejected", "cell billing-2 got the lock", "cell billing-1 lost the lock"),
+            *("cell invoices-db rejected", "cell billing-2 acquired the lock", "cell billing-1 lost the lock"),
         )
         self.inspect("lock", THEMES_AND_WIDTHS)
 
@@ -224,18 +224,18 @@ class Pages(ConsoleTest):
     def test_ages_ignore_a_wrong_clock_of_the_browser(self):
         self.page.add_init_script("{ const real = Date.now; Date.now = () => real() + 3 * 86_400_000; }")
         self.tab.open(lock_page(INVOICES))
-        self.tab.sees(re.compile(r"It got the lock \d+\s(s|min)\s"))
+        self.tab.sees(re.compile(r"It acquired the lock \d+\s(s|min)\s"))
 
     def test_wrong_addresses_are_explained(self):
         self.tolerated.append("status of 400")
         # Every JavaScript object has the properties `constructor` and `__proto__`. They must not count as a page or a sort order.
         self.tab.open("constructor")
-        self.tab.sees("There is no such page")
+        self.tab.sees("Page not found")
         for path, text in {
             "lock": "Could not load this",
             "locks?sort=__proto__": INVOICES,
             lock_page(INVOICES) + "&from=1&to=1e99": "Late write rejected",
-            lock_page(INVOICES) + "&from=1&to=2": "remembers no holder",
+            lock_page(INVOICES) + "&from=1&to=2": "No holders are recorded in this time range.",
         }.items():
             self.tab.load(path)
             self.tab.sees(text)

@@ -68,7 +68,7 @@ class Failures(ConsoleTest):
                 self.inspect("no-quorum")
                 self.tab.load(lock_page("survivor"))
                 self.tab.sees("The cluster has no quorum", ".notice")
-                self.tab.sees("unknown while the cluster has no quorum")
+                self.tab.sees("unavailable while the cluster has no quorum")
                 self.inspect("no-quorum-lock")
         self.tab.sees("survivor is held by patient")
         self.tab.sees("Healthy", ".top")
@@ -120,7 +120,7 @@ class Failures(ConsoleTest):
         self.tab.sees("sleeper no longer holds old")
         self.tab.click("link", "Incidents")
         self.tab.click("link", "old")
-        for text in ("A lock-delay of", "job-0 got the lock", "archive rejected"):
+        for text in ("A lock-delay of", "job-0 acquired the lock", "archive rejected"):
             self.tab.sees(text, ".steps")
         # The timeline has too many clients, so it combines 15 of them in one row.
         self.tab.sees("15 others", ".timeline")

@@ -10,8 +10,8 @@ groups:
         expr: sum by (job) (increase(palisade_holds_ended_total{reason=~"expired|overdue"}[10m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: A holder lost its lock without releasing it, and may still be working.
-          description: Run `palisade incidents --since 1h`. Check the data of each resource that has no fence.
+          summary: A holder lost its lock without releasing it and may still be working.
+          description: Run `palisade incidents --since 1h`. Check the data in every resource that doesn't verify fencing tokens.
 
       # Counts the pauses of clients above a quarter of their TTL: all pauses minus the shorter ones. The subtraction must come
       # before `increase`, which extrapolates each series separately. Otherwise the difference could be above 0 without a pause.
@@ -22,14 +22,14 @@ groups:
         expr: sum by (job) (increase(instance:palisade_holder_long_pauses:total[10m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: A client was paused for more than a quarter of its TTL. At about half, it may have to stop working.
+          summary: A client was paused for more than a quarter of its TTL. A pause of about half the TTL can force it to stop working.
           description: Run `palisade sessions`. Look for CPU limits, swapping and garbage collection, or choose a longer TTL.
 
       - alert: PalisadeWritesRejected
         expr: sum by (job) (increase(palisade_resource_rejections_total{reason=~"high_water_mark|floor|unnamed"}[10m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: A resource rejected a write of a holder that had lost its lock.
+          summary: A resource rejected a write from a holder that had lost its lock.
           description: Run `palisade incidents --since 1h` to find the holder. Check what else it has written to.
 
       # A rejection storm is a stale holder that keeps repeating its rejected write. A new leader needs some seconds to detect
@@ -39,7 +39,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: A process has lost its lock, but ignores the rejections and continues to write.
+          summary: A process has lost its lock but keeps writing, even though its writes are rejected.
           description: Run `palisade incidents --since 1h` to find the process, and stop it.
 
       - alert: PalisadeInvalidSequencers
@@ -47,7 +47,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A resource rejected a sequencer with the reason {{ $labels.reason }}.
-          description: Check that the clients and the resource use the same cluster and lock. Otherwise this may be an attack.
+          description: Check that the clients and the resource use the same cluster and lock. If they do, this may be an attack.
 
       - alert: PalisadeDeadlocks
         expr: sum by (job) (increase(palisade_deadlocks_total[10m])) > 0
@@ -63,7 +63,7 @@ groups:
         for: 3m
         labels: {severity: warning}
         annotations:
-          summary: Shards have had no owner for 3 minutes, so nobody does their work.
+          summary: Shards have had no owner for 3 minutes, so their work isn't being done.
           description: Find the group with `palisade locks` or `palisade incidents`, and run `palisade why GROUP`.
 
       # The wait gives the next machine time to repeat the run.
@@ -72,8 +72,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The last run of a job has failed or was cut short, and no later one has succeeded.
-          description: Run `palisade jobs`, which lists the failed ones first.
+          summary: A job's last run failed or was cut short, and no later run has succeeded.
+          description: Run `palisade jobs`, which lists failed jobs first.
 
       # This is the view of most nodes. So neither a change of leader nor one node with an old state or a wrong clock changes it.
       - alert: PalisadeJobLate
@@ -81,8 +81,8 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: A run of a scheduled job is missing.
-          description: Run `palisade jobs`, which lists the late ones after the failed ones, and check the job's scheduler.
+          summary: A scheduled job has missed a run.
+          description: Run `palisade jobs`, which lists late jobs after failed jobs, and check the job's scheduler.
 
   - name: palisade-cluster
     rules:
@@ -93,7 +93,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: The cluster grants no locks and renews no leases.
+          summary: The cluster can't grant locks or renew leases.
           description: Run `palisade doctor`. Start the missing nodes with their old disks, or repair the network.
 
       - alert: PalisadeClusterDown
@@ -101,32 +101,32 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: Prometheus gets no metrics from any node.
-          description: Run `palisade status`. If the cluster responds, check the targets of Prometheus.
+          summary: Prometheus can't scrape any node.
+          description: Run `palisade status`. If the cluster responds, check the Prometheus targets.
 
       - alert: PalisadeNodeDown
         expr: up{job=~"palisade.*"} == 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: Prometheus gets no metrics from {{ $labels.instance }}.
-          description: Run `palisade doctor`, and start the node. Don't stop another node meanwhile.
+          summary: Prometheus can't scrape {{ $labels.instance }}.
+          description: Run `palisade doctor` and start the node. Don't stop another node until it is back.
 
       - alert: PalisadeLimitNear
         expr: max by (job) (palisade_problems{code=~"limit_near|limit_reached"}) > 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: At least 80 % of a limit is in use. At the limit, the cluster refuses requests.
-          description: Run `palisade doctor`. It names the limit, and says how to make room.
+          summary: Usage has reached at least 80% of a limit. At the limit, the cluster rejects requests.
+          description: Run `palisade doctor` to see which limit it is and how to free up capacity.
 
       - alert: PalisadeProblem
         expr: max by (job, code) (palisade_problems{code!~"no_quorum|no_leader|upgrade_pending|limit_near|limit_reached"}) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: The cluster has the problem {{ $labels.code }}.
-          description: Run `palisade doctor`. It names the node and the fix.
+          summary: The cluster reports the problem {{ $labels.code }}.
+          description: Run `palisade doctor` to find the affected node and the fix.
 
       # A rolling restart of five nodes can change the leader five times, which `increase` extrapolates to slightly more.
       - alert: PalisadeFrequentLeaderChanges
@@ -134,11 +134,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The leader changed at least 6 times within 15 minutes.
-          description: Look for slow disks, CPU limits and lost packets at the nodes.
+          description: Look for slow disks, CPU limits and packet loss on the nodes.
 
       - alert: PalisadeNodePaused
         expr: increase(palisade_leader_pause_seconds_sum[15m]) > 3
         labels: {severity: warning}
         annotations:
-          summary: The node {{ $labels.instance }} was paused for more than 3 s within 15 minutes.
-          description: Remove its CPU limit, or move it to a machine with less load.
+          summary: Node {{ $labels.instance }} was paused for more than 3 s within 15 minutes.
+          description: Remove its CPU limit, or move it to a less busy machine.

@@ -256,7 +256,7 @@ func (g *gate) fail(s statement, err error) error {
 // explainLone replaces the error of a procedure that fails only because of the transaction that the wrapper has added.
 func explainLone(err error) error {
 	if sqlState(err) == "2D000" {
-		return refuse("it commits by itself, which would end the check of the fence; remove its COMMIT, and call it once for each batch")
+		return refuse("it commits on its own, which would end the fenced transaction; remove its COMMIT, and call it once for each batch")
 	}
 	return err
 }

@@ -152,7 +152,7 @@ func (g *guard) translate(ctx context.Context, db Execer, err error) error {
 	case isOwn:
 		return cannotDecide(detail, "")
 	case isMissing && strings.Contains(text, "palisade_"):
-		const advice = "If the data is new or the SQL is old, call Fence.Install. If the marks are lost, restore them first."
+		const advice = "If the data is new or the SQL is old, call Fence.Install. If the high-water marks are lost, restore them first."
 		return cannotDecide("the database lacks the SQL of the fence: "+text, advice)
 	}
 	return err

@@ -144,6 +144,6 @@ func (l *Lock) awaitRelease() error {
 	case err := <-l.acquisition.released:
 		return err
 	case <-timer.C:
-		return unreachable("no node confirmed the release of %v within %v", l, callTimeout)
+		return unreachable("no node acknowledged the release of %v within %v", l, callTimeout)
 	}
 }

@@ -18,7 +18,7 @@ const fencesDDL = `SELECT 1 FROM pg_catalog.pg_event_trigger JOIN pg_catalog.pg_
 // `palisade fence status` shows the counts. A table that enforces its rule stays so, until you call [Fence.Unprotect].
 func (f *Fence) Report(ctx context.Context, db Execer, tables []string, roles ...string) error {
 	if f.store != postgres {
-		return badArgument("only PostgreSQL has the step that reports; call Protect")
+		return badArgument("only PostgreSQL supports report-only mode; call Protect")
 	}
 	return f.setRule(ctx, db, "report_tables", tables, roles)
 }

@@ -177,7 +177,7 @@ func (f *contextFile) accessToken(path string) (string, error) {
 	case token != "" && f.TokenFile != "":
 		return "", errors.New("it has both `token` and `token_file`; remove one of them")
 	case f.Authority == nil:
-		return "", errors.New("an access token is only sent over TLS; add the `authority` of the cluster")
+		return "", errors.New("an access token is only sent over TLS; add the cluster's CA certificate as `authority`")
 	case token == "":
 		content, err := readText(resolveSibling(path, f.TokenFile))
 		if err != nil {

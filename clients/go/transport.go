@@ -217,10 +217,10 @@ func decode(endpoint string, status int, content []byte, sent instant) (*respons
 func explain(endpoint string, err error) *Error {
 	switch text := err.Error(); {
 	case strings.Contains(text, "does not look like a TLS handshake"):
-		detail := endpoint + " runs without TLS, but the context has an authority"
+		detail := endpoint + " runs without TLS, but the context has a CA certificate"
 		return &Error{Name: tlsFailed, Detail: detail, Advice: "Connect with endpoints only, or start the node with TLS."}
 	case strings.Contains(text, `malformed HTTP response "\x15\x03`):
-		detail := endpoint + " uses TLS, but this client has no context with an authority"
+		detail := endpoint + " uses TLS, but this client has no context with a CA certificate"
 		return &Error{Name: tlsFailed, Detail: detail, Advice: "Set PALISADE_CONTEXT to a context of this cluster."}
 	case strings.Contains(text, "tls: ") || strings.Contains(text, "x509: "):
 		detail := fmt.Sprintf("the TLS handshake with %s failed: %v", endpoint, err)

@@ -27,7 +27,7 @@ pub(crate) fn read_key(path: &Path) -> Result<ClusterKey, KeyError> {
 /// Creates a temporary folder. An empty or read-only image has no usable `/tmp`, but a container still has `/dev/shm`.
 pub(crate) fn temporary_folder(builder: &Builder<'_, '_>) -> io::Result<TempDir> {
     builder.tempdir().or_else(|error| {
-        let text = format!("could not create a temporary folder: {error}; set TMPDIR to a writable one");
+        let text = format!("could not create a temporary directory: {error}; set TMPDIR to a writable one");
         builder.tempdir_in("/dev/shm").map_err(|_| io::Error::new(error.kind(), text))
     })
 }

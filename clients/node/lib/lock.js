@@ -133,7 +133,7 @@ export class Lock {
   /** Resolves with an error, or with undefined after a success. */
   async #release() {
     const { session, finish, released } = this.#acquisition;
-    const giveUp = () => finish(unreachable(`no node confirmed the release of ${this.name} within ${CALL_TIMEOUT_MS} ms`));
+    const giveUp = () => finish(unreachable(`no node acknowledged the release of ${this.name} within ${CALL_TIMEOUT_MS} ms`));
     const timer = setTimeout(giveUp, RELEASE_MS_MAX);
     this.#isReleased = true;
     unwatch(this);

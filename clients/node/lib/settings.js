@@ -102,7 +102,7 @@ function secureContext({ authority, certificate_file, key_file }, read) {
 function accessToken({ authority, token, token_file }, read) {
   if (!token && !token_file) return undefined;
   if (token && token_file) throw new Error("it has both `token` and `token_file`; remove one of them");
-  if (!authority) throw new Error("an access token is only sent over TLS; add the `authority` of the cluster");
+  if (!authority) throw new Error("an access token is only sent over TLS; add the cluster's CA certificate as `authority`");
   token ??= read(token_file).trim();
   if (!/^[!-~]+$/.test(token)) throw new Error("the access token must be one word of printable ASCII characters");
   return token;

@@ -173,11 +173,11 @@ async function readBody(response) {
 function explain(endpoint, cause, socket) {
   const text = cause.reason || cause.message || cause.code;
   if (/wrong version number|packet length too long/.test(text)) {
-    const detail = `${endpoint} runs without TLS, but the context has an authority`;
+    const detail = `${endpoint} runs without TLS, but the context has a CA certificate`;
     return new PalisadeError("TLS_FAILED", detail, "Connect with endpoints only, or start the node with TLS.");
   }
   if (cause.rawPacket?.[0] === TLS_ALERT) {
-    const detail = `${endpoint} uses TLS, but this client has no context with an authority`;
+    const detail = `${endpoint} uses TLS, but this client has no context with a CA certificate`;
     return new PalisadeError("TLS_FAILED", detail, "Set PALISADE_CONTEXT to a context of this cluster.");
   }
   if (socket?.authorizationError || /^(ERR_SSL_|EPROTO$)/.test(cause.code)) {

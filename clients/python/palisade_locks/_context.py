@@ -111,7 +111,7 @@ def _parse(path: Path, fields: Any) -> Context:
     if context.token is not None and not re.fullmatch("[!-~]+", context.token):
         raise ValueError("the access token must be one word of printable ASCII characters")
     if (context.token or context.certificate_file) and not context.authority:
-        raise ValueError("a credential is only sent over TLS, so it needs the `authority` of the cluster")
+        raise ValueError("a credential is only sent over TLS, so it needs the cluster's CA certificate as `authority`")
     if bool(context.certificate_file) != bool(context.key_file):
         raise ValueError("a client certificate needs both `certificate_file` and `key_file`")
     return context

@@ -55,7 +55,7 @@ async def _read_final_head(reader: asyncio.StreamReader) -> Head:
     for _ in range(INTERIM_MAX + 1):
         first = await reader.readexactly(1)
         if first == TLS_ALERT:
-            raise ssl.SSLError(0, "the node uses TLS, but this client has no context with an authority")
+            raise ssl.SSLError(0, "the node uses TLS, but this client has no context with a CA certificate")
         head = _parse_head(first + await reader.readuntil(b"\r\n\r\n"))
         if head.status == 101:
             raise ValueError("the server has switched to another protocol")

@@ -76,7 +76,7 @@ class Held:
         return held
 
     def __reduce__(self) -> str:
-        advice = "send `held.token` or `held.sequencer`, or give the task to the pool inside the block of `attach`"
+        advice = "send `held.token` or `held.sequencer`, or give the task to the pool inside the `attach` block"
         raise TypeError(f"a held lock cannot be pickled, because only this process renews it; {advice}")
 
     @property

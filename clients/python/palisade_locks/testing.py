@@ -107,7 +107,7 @@ def _find_program() -> str:
     folders = os.pathsep.join([sysconfig.get_path("scripts"), *os.get_exec_path()])
     if program := shutil.which(os.environ.get("PALISADE_BIN") or "palisade", path=folders):
         return program
-    raise RuntimeError("there is no program `palisade`: install the wheel palisade-locks-server, or set PALISADE_BIN to its path")
+    raise RuntimeError("there is no `palisade` binary: install the wheel palisade-locks-server, or set PALISADE_BIN to its path")
 
 
 def _environment() -> dict[str, str]:

@@ -106,7 +106,7 @@ fn parse_header(line: &str) -> anyhow::Result<v1::BackupHeader> {
     let Some(format) = first["backup"]["format"].as_u64() else { bail!("the file is not a backup") };
     ensure!(
         format <= FORMAT.into(),
-        "the backup has format {format}, but this program knows only format {FORMAT}; use a newer one"
+        "the backup has format {format}, but this binary supports only format {FORMAT}; use a newer one"
     );
     let header = serde_json::from_value::<v1::BackupHeader>(first["backup"].clone()).ok();
     header

@@ -149,7 +149,7 @@ impl Refusal {
                 ("; the session token is wrong or has expired", Some(Suspect::Keys))
             }
             "AccessDenied" => (
-                "; the credentials need the rights to list the bucket, and to read, write and delete below the prefix; \
+                "; the credentials need permission to list the bucket, and to read, write and delete below the prefix; \
                  if a policy demands encryption, set AWS_SERVER_SIDE_ENCRYPTION to AES256 or aws:kms",
                 Some(Suspect::Rights),
             ),

@@ -107,7 +107,7 @@ impl Chain<'_> {
             return Ok(Source::Process(Process::export(&profile.name, device)));
         }
         let source = match (profile.get("source_profile"), profile.get("credential_source")) {
-            _ if self.depth >= ROLES_MAX => return Err(arn.refuse("is part of a circle of profiles")),
+            _ if self.depth >= ROLES_MAX => return Err(arn.refuse("is part of a cycle of profiles")),
             (Some(name), None) => {
                 let source = Self { depth: self.depth + 1, ..self }.follow(&Profile::named_by(&name)?)?;
                 source.ok_or_else(|| name.refuse("names a profile without keys"))?

@@ -134,7 +134,7 @@ impl Transport {
                 } else {
                     error.to_string()
                 };
-                BucketError::usage(format!("{error}; {setting} names the authorities to trust"))
+                BucketError::usage(format!("{error}; {setting} names the CA certificates to trust"))
             }
             Some(rustls::Error::InvalidMessage(_)) => {
                 BucketError::usage("it doesn't speak TLS").suspecting(Suspect::Endpoint)

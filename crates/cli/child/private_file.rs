@@ -32,7 +32,7 @@ pub(super) fn private_file(kind: &str, content: &[u8]) -> io::Result<NamedTempFi
         }
     }
     Err(io::Error::other(format!(
-        "could not create the {kind} file in {}; set TMPDIR to another folder",
+        "could not create the {kind} file in {}; set TMPDIR to another directory",
         problems.join(" or ")
     )))
 }

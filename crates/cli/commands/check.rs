@@ -118,7 +118,7 @@ fn lines(output: Output, result: &v1::CheckResult) -> String {
         State::Unspecified => (
             "UNKNOWN",
             Tone::Doubt,
-            "The node returned a state that this program doesn't know. Use a newer version of palisade.",
+            "The node returned a state that this CLI doesn't recognize. Use a newer version of palisade.",
         ),
     };
     let mut first = output.paint(tone, word);

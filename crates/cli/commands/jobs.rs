@@ -166,7 +166,7 @@ async fn delete_record(client: &Client, lock: &LockName) -> Result<(), Failure> 
     // A job without a record can't be deleted, and another checkpoint isn't ours.
     if guard.checkpoint().is_none() || OnceRecord::open(&guard).await.is_err() {
         return Err(not_deleted(anyhow!(
-            "it has no keys, so it leaves the list by itself 24 h after its last run"
+            "it has no keys, so it leaves the list automatically 24 h after its last run"
         )));
     }
     guard.save_checkpoint("").await.map_err(|error| not_deleted(error.into()))?;

@@ -85,7 +85,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &RestoreArgs) -> Result<Ex
         let results = client.restore(batch).await;
         progress.hide();
         let results = results.inspect_err(|_| {
-            say!("palisade: the restore stopped after {sent} of {} items; you can repeat it", lines.len());
+            say!("palisade: the restore stopped after {sent} of {} items; you can rerun it", lines.len());
         })?;
         for (item, result) in items[sent..].iter().zip(results) {
             counts.entry(kind_of(item)).or_default().add(item, &result);

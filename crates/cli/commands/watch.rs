@@ -147,7 +147,7 @@ fn missing_reason(reason: Reason) -> &'static str {
     match reason {
         Reason::Incarnation => "events can be missing, because the cluster was bootstrapped again",
         Reason::TooOld => "events are missing, because the node doesn't store them any longer",
-        Reason::Rights => "your rights have changed",
+        Reason::Rights => "your permissions have changed",
         Reason::Gap | Reason::Unspecified => "events are missing",
     }
 }

@@ -85,7 +85,7 @@ pub(crate) fn schedule_sentence(list: &v1::ListRunsResponse) -> Option<String> {
     let plan = format!("Its schedule is {:?} in {}", schedule.expression, shown(&schedule.zone));
     let missed = match schedule.missed_at_us {
         0 => String::new(),
-        at => format!(" Earlier, no start came for {}.", wall_time(WallTime(at))),
+        at => format!(" It missed an earlier run at {}.", wall_time(WallTime(at))),
     };
     let next = match (job.late, job.running.is_some()) {
         (true, true) => {

@@ -70,7 +70,7 @@ pub(crate) fn check(names: &[String], command: &[OsString]) -> anyhow::Result<()
         );
     }
     say!(
-        "palisade: warning: {RULE}, also `{suspects}`; if that is a command, write: palisade lock {locks} -- {suspects} -- {last} …"
+        "palisade: warning: {RULE}, including `{suspects}`; if that is a command, write: palisade lock {locks} -- {suspects} -- {last} …"
     );
     Ok(())
 }

@@ -92,7 +92,7 @@ async fn finish(work: &Work<'_>, once: &Once, record: OnceRecord, ended: &mut En
     }
     if ended.has_stopped_unfinished {
         say!(
-            "palisade: the run of {name} for {key:?} is cut short; it counts as no success, but isn't repeated"
+            "palisade: the run of {name} for {key:?} is cut short; it doesn't count as a success, but won't be retried"
         );
     }
     if let Err(error) = persist(add(work, record, key, ended.has_stopped_unfinished), ended, signals).await {

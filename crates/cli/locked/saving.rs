@@ -46,7 +46,7 @@ pub(super) async fn persist_at<T>(
     tokio::select! {
         biased;
         result = saving => result,
-        () = signalled => Err(anyhow!("{place} didn't confirm it within {} after a signal", span(AFTER_SIGNAL_MAX))),
-        () = too_late => Err(anyhow!("{place} didn't confirm it within {}", span(limit))),
+        () = signalled => Err(anyhow!("{place} didn't acknowledge it within {} after a signal", span(AFTER_SIGNAL_MAX))),
+        () = too_late => Err(anyhow!("{place} didn't acknowledge it within {}", span(limit))),
     }
 }

@@ -87,9 +87,9 @@ pub(super) async fn claim_in(db: &Client, scope: &Scope, hold: &str) -> Result<C
             let is_about_marks = error.to_string().contains("denied for table") || error.to_string().contains("denied for view");
             error
                 .advising("42501", if is_about_marks { &grant } else { ASK_STATUS })
-                .advising("42P01", "if the marks are lost, restore them first. `palisade fence status` names what is missing")
+                .advising("42P01", "if the high-water marks are lost, restore them first. `palisade fence status` names what is missing")
                 .advising("42883", "a function of the fence is lost; run `palisade fence protect`")
-                .adding("PF412", "If no newer holder exists, the mark is ahead of the cluster; see `palisade fence status`")
+                .adding("PF412", "If no newer holder exists, the high-water mark is ahead of the cluster; see `palisade fence status`")
                 .during("claim in PostgreSQL")
         })?;
     }

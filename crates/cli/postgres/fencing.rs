@@ -263,7 +263,7 @@ fn options_with(hold: &str) -> Result<String, DatabaseError> {
 
 fn unconfirmed() -> DatabaseError {
     let text = format!(
-        "PostgreSQL didn't confirm the claim within {CLAIM_TIMEOUT:?}; a synchronous standby may be down"
+        "PostgreSQL didn't acknowledge the claim within {CLAIM_TIMEOUT:?}; a synchronous standby may be down"
     );
     DatabaseError::new(Exit::UNAVAILABLE, text)
 }

@@ -120,11 +120,11 @@ impl Connector {
         let context = self.credentials.describe();
         match (credentials.has_tls(), node_has_tls) {
             (false, Some(true)) => Some(format!(
-                "{address} uses TLS, but this client has no context with an authority; set PALISADE_CONTEXT to a context of this cluster"
+                "{address} uses TLS, but this client has no context with a CA certificate; set PALISADE_CONTEXT to a context of this cluster"
             )),
             (false, _) => None,
             (true, Some(false)) => Some(format!(
-                "{address} runs without TLS (--insecure), but {context} has an authority; connect with endpoints only, or start the node with TLS"
+                "{address} runs without TLS (--insecure), but {context} has a CA certificate; connect with endpoints only, or start the node with TLS"
             )),
             (true, _) => handshake.map(|reason| {
                 format!("the TLS handshake with {address} failed ({reason}); check that {context} is current and belongs to this cluster")

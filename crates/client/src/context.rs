@@ -61,7 +61,7 @@ pub enum ContextError {
     #[error("the context is invalid: {0}")]
     Invalid(String),
     /// The environment doesn't say where the user's contexts are.
-    #[error("there is no folder for contexts: set HOME or XDG_CONFIG_HOME, or give the path of a context")]
+    #[error("there is no directory for contexts: set HOME or XDG_CONFIG_HOME, or give the path of a context")]
     NoFolder,
 }
 
@@ -149,7 +149,9 @@ impl Context {
             (None, Some(file)) => read_text(file)?.trim().to_owned(),
         };
         if self.authority.is_none() {
-            return invalid("an access token is only sent over TLS; add the `authority` of the cluster");
+            return invalid(
+                "an access token is only sent over TLS; add the cluster's CA certificate as `authority`",
+            );
         }
         if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
             return invalid("the access token must be one word of printable ASCII characters");

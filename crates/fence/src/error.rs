@@ -164,7 +164,7 @@ pub enum FenceError {
     /// The store failed. It is unknown whether the write took effect.
     #[error(
         "{what} failed: {source}; the write may have taken effect, so read the data, \
-         then repeat the write with the same token"
+         then retry the write with the same token"
     )]
     Storage {
         /// The operation that failed.

@@ -85,7 +85,7 @@ impl FenceError {
                 "the resource cannot check tokens at the moment; its admin has to repair it".to_owned()
             }
             "OUTCOME_UNKNOWN" => {
-                "the write may have taken effect; read the data, then repeat the write with the same token"
+                "the write may have taken effect; read the data, then retry the write with the same token"
                     .to_owned()
             }
             "BUSY" => "another process has locked the resource; try again later".to_owned(),

@@ -65,7 +65,7 @@ fn fill(folder: &Path, directories: &[PathBuf]) -> Result<write::Summary> {
 fn places(arguments: &Arguments) -> Result<(PathBuf, PathBuf, PathBuf)> {
     let shown = arguments.out.display();
     let whole = std::path::absolute(&arguments.out)?;
-    let (parent, name) = whole.parent().zip(whole.file_name()).context("--out must name a new folder")?;
+    let (parent, name) = whole.parent().zip(whole.file_name()).context("--out must name a new directory")?;
     let parent = parent.canonicalize().with_context(|| format!("could not find the parent of {shown}"))?;
     for old in &arguments.directories {
         ensure!(
@@ -86,7 +86,7 @@ fn places(arguments: &Arguments) -> Result<(PathBuf, PathBuf, PathBuf)> {
 fn start_folder(path: &Path) -> Result<File> {
     match DirBuilder::new().mode(0o700).create(path) {
         Err(why) if why.kind() == ErrorKind::AlreadyExists => {
-            ensure!(path.symlink_metadata()?.is_dir(), "it is no folder")
+            ensure!(path.symlink_metadata()?.is_dir(), "it is not a directory")
         }
         created => created?,
     }

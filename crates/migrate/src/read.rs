@@ -53,7 +53,7 @@ struct Snapshot {
 /// Fails if the node runs. While the returned files are open, it can't start.
 pub(crate) fn lock(directory: &Path) -> Result<Vec<File>> {
     let (log, shown) = (log_of(directory), directory.display());
-    ensure!(log.is_dir(), "{shown} is no data directory, because it has no folder `log`");
+    ensure!(log.is_dir(), "{shown} is not a data directory, because it has no `log` subdirectory");
     // One engine locks the folder, and the other one this file.
     let paths = [log.join("db"), log].into_iter().filter(|path| path.exists());
     let locked = paths.map(|path| {
@@ -112,7 +112,7 @@ fn combine(nodes: &[Node]) -> Result<Cluster> {
     }
     ensure!(
         engines.len() * 2 > members.len(),
-        "the cluster has {} nodes, but only {} of their directories were named; without a majority, confirmed grants could be lost",
+        "the cluster has {} nodes, but only {} of their directories were named; without a majority, acknowledged grants could be lost",
         members.len(),
         engines.len()
     );

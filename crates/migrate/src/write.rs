@@ -91,7 +91,7 @@ impl Summary {
         });
         format!(
             "{}\nStart each node with its earlier name and addresses, and with these options:\n{}\
-             Add --insecure if your programs have no TLS and no access tokens. Never start the old nodes again.",
+             Add --insecure if your applications don't use TLS or access tokens. Never start the old nodes again.",
             self.headline,
             lines.collect::<String>()
         )

@@ -44,7 +44,7 @@ pub enum ProposeError {
     #[error("the command can have at most {max} bytes, but has {bytes}")]
     TooLarge { bytes: usize, max: usize },
     /// The command may have been committed, or may still be.
-    #[error("the outcome is unknown; repeat the request with the same number")]
+    #[error("the outcome is unknown; retry the request with the same number")]
     OutcomeUnknown,
     #[error(transparent)]
     Stopped(#[from] Stopped),
@@ -87,7 +87,7 @@ pub enum OpenError {
     Io { path: PathBuf, source: io::Error },
     /// The stored data differs from what was written, or a part is missing.
     #[error(
-        "{path} is damaged: {why}. This node may have lost confirmed entries, so it must not continue with this data \
+        "{path} is damaged: {why}. This node may have lost acknowledged entries, so it must not continue with this data \
          (see \"A node lost its data\" in docs/operate/repair.md)",
         path = path.display()
     )]

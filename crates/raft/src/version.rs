@@ -12,7 +12,7 @@ use palisade_core::command::ClusterVersion;
 /// This program is too old: it doesn't support the version of the cluster. Only an upgrade helps, not a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the cluster uses version {}, but this program ({}) knows only version {}; start a newer release of Palisade",
+    "the cluster uses version {}, but this binary ({}) knows only version {}; start a newer release of Palisade",
     cluster.0, program_version(), newest_version().0
 )]
 pub struct TooOld {

@@ -118,7 +118,8 @@ function owners({ name, data, colorOf }, query, width) {
     listed.length < rows.length && note(`${plural(rows.length - listed.length, 'row is', 'rows are')} omitted.`),
     data.hasOlder && range.from <= range.knownFrom &&
       note('The shards changed owners often, so earlier holds are omitted.'),
-    range.from <= data.gap.to && note('The cluster may have forgotten earlier owners, so empty parts of a row may be missing data.'),
+    range.from <= data.gap.to &&
+    note('The cluster may have forgotten earlier owners, so an empty row is inconclusive.'),
   );
 }
 

@@ -212,7 +212,7 @@ async fn unusable_file_is_refused_before_any_change() {
         (String::new(), 1, "not a backup"),
         (good.replace("acquire orders/*", "admin"), 1, "its checksum is wrong"),
         (good.replace("\"format\":1", "\"format\":2"), 1, "has format 2"),
-        (with_checksum(&good.replace("orders/*", "orders*")), 1, "line 4: invalid right"),
+        (with_checksum(&good.replace("orders/*", "orders*")), 1, "line 4: invalid permission"),
         (with_checksum(&good.replace("\"last_token\":", "\"last_token\":1")), 1, "has tokens up to"),
         (with_checksum(&good.replace(cluster, &"0".repeat(32))), 2, "--yes"),
     ] {

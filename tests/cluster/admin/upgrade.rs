@@ -50,7 +50,7 @@ async fn assert_exits_as_too_old(live: &mut Live, node: usize) {
     let message = log.lines().rfind(|line| line.starts_with("palisade: ")).unwrap();
     eprintln!("{message}");
     let expected = concat!(
-        "the cluster uses version 7, but this program (",
+        "the cluster uses version 7, but this binary (",
         env!("CARGO_PKG_VERSION"),
         ") knows only version 6"
     );

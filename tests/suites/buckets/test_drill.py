@@ -125,7 +125,7 @@ def test_rule_for_a_further_resource_counts_beside_a_bucket(lake, late_write, co
 
 def test_output_that_a_cleaning_has_removed_is_no_accepted_write(lake):
     status, report = drill(lake, f"{UPLOAD}; {FREEZE}; palisade bucket clean {lake.url}", "--publish", lake.url)
-    assert (status, "cleaning" in report["why"]) == (2, True)
+    assert (status, "cleanup" in report["why"]) == (2, True)
 
 
 def test_error_of_the_store_releases_the_lock(lake):

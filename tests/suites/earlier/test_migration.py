@@ -132,7 +132,7 @@ def test_mistakes_get_a_clear_error_and_leave_nothing(data, tmp_path):
         ([out, n1], "without a majority"),
         ([out, n1, n1], "two of the directories belong to the node n1"),
         ([out, n1, n2, data / "sled/n3"], "different clusters"),
-        ([out, n1, n2, data], "is no data directory"),
+        ([out, n1, n2, data], "is not a data directory"),
         ([out, n1, n2, damaged], f"could not read {damaged}"),
         ([out, *directories(tmp_path / "migrated")], "as data of the release 6f68d71"),
         ([tmp_path / "migrated", n1, n2, n3], "exists already"),

@@ -69,7 +69,7 @@ def test_missing_right_or_marks_keep_the_command_from_starting(site):
     site.assert_not_started("GRANT SELECT, INSERT, UPDATE ON palisade.palisade_marks TO app", PGUSER="app")
     assert site.status(PGUSER="app")["problems"] == []
     site.sql("DROP TABLE palisade.palisade_marks CASCADE")
-    site.assert_not_started("the marks are lost")
+    site.assert_not_started("the high-water marks are lost")
     assert "palisade_marks was lost" in site.run("fence", "protect", "orders", "--lock", site.lock).stderr
 
 

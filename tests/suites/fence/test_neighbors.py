@@ -95,7 +95,7 @@ def test_application_runs_from_protect_to_uninstall(site):
         site.assert_refused("DELETE FROM pgbench_history", "job")
         assert "palisade_marks" in site.tool("pg_dump", PGUSER="app")
         site.must("fence", "unprotect", *BENCH[::3])
-        assert "all marks" in site.run("fence", "uninstall").stderr
+        assert "all high-water marks" in site.run("fence", "uninstall").stderr
         assert site.status()["version"] == 5
         site.must("fence", "uninstall", "--yes")
     assert schema_of(site) == before

@@ -29,7 +29,7 @@ def test_database_of_a_release_keeps_marks_and_protection(site, release):
         CREATE TRIGGER fenced BEFORE INSERT ON old
         FOR EACH STATEMENT EXECUTE FUNCTION palisade_require('{cluster}', '{site.lock}')""")
     if release not in WITH_RULES:
-        assert site.status()["problems"] == ["the functions are older than this program; run `palisade fence protect`"]
+        assert site.status()["problems"] == ["the functions are older than this binary; run `palisade fence protect`"]
         site.assert_not_started("too old for --fence")
     site.protect()
     assert [mark["mark"] for mark in site.status()["marks"]] == [7]
@@ -140,5 +140,5 @@ def test_another_role_keeps_using_the_functions_of_version_4(site):
     assert "stay at version 4, because only postgres may upgrade them" in protected.stderr
     status = site.status()
     assert (status["version"], status["problems"]) == (4, [])
-    assert "the functions are older than this program; run `palisade fence protect`" in status["notes"]
+    assert "the functions are older than this binary; run `palisade fence protect`" in status["notes"]
     site.assert_writes()

@@ -79,7 +79,7 @@ def test_job_is_late_until_it_starts_or_is_deleted(shell):
 
         start("now", "stopped")
         shell.run("palisade", "why", "stopped", "--context", cluster.context)
-        assert "no start came for" in shell.read("stdout")
+        assert "missed an earlier run at" in shell.read("stdout")
         cluster.run("jobs", "--delete", "removed")
         assert (cluster.call("list_jobs")["total"], late_in_metrics()) == (3, "0")
 

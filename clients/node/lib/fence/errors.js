@@ -71,7 +71,7 @@ export function explain(error) {
   // A schema, a function, a procedure or a table is missing.
   if (["3F000", "42883", "42P01"].includes(state) || error?.errno === 1305 || error?.errno === 1146) {
     const advice =
-      "Call `fence.install(pool)` for a new database, or after an upgrade. If the marks are lost, restore them first.";
+      "Call `fence.install(pool)` for a new database, or after an upgrade. If the high-water marks are lost, restore them first.";
     return cannotDecide("the database lacks the SQL of the fence, or its high-water marks", advice);
   }
   return error;

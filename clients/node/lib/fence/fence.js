@@ -78,7 +78,7 @@ export class Fence {
   /** @param {Queryable} db @param {string | string[]} tables @param {{ roles?: string | string[] }} options */
   async report(db, tables, options = {}) {
     checkQueryable(db);
-    if (!this.#driver.report) throw badArgument("only PostgreSQL has the step that reports; call protect");
+    if (!this.#driver.report) throw badArgument("only PostgreSQL supports report-only mode; call protect");
     await this.#driver.report(db, await this.#protection(tables, options));
   }
 

@@ -182,7 +182,10 @@ async function claimsWellInside(client) {
 async function claimInside(client, key, notes) {
   if (!await isTrue(client, IS_READ_COMMITTED)) throw oldSnapshot();
   if (!await isTrue(client, IS_WRITABLE)) {
-    throw refusal("a read-only transaction, because the pool has no connection for the claim", "Begin it inside the block.");
+    throw refusal(
+      "a read-only transaction, because the pool has no connection for the claim",
+      "Begin it inside the fenced scope.",
+    );
   }
   await claim(client, key, notes);
 }
@@ -194,5 +197,5 @@ async function checkSnapshot(client, { claimId = "" }) {
 
 function oldSnapshot() {
   const what = "a transaction whose snapshot is older than the claim, because it could miss the writes of the last holder";
-  return refusal(what, "With REPEATABLE READ or SERIALIZABLE, begin the transaction inside the block.");
+  return refusal(what, "With REPEATABLE READ or SERIALIZABLE, begin the transaction inside the fenced scope.");
 }

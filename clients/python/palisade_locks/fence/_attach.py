@@ -19,7 +19,7 @@ class Attached(Generic[T]):
 
     def __init__(self, fence: Any, target: T, held: Held | Sequencer) -> None:
         if not isinstance(held, Held | Sequencer):
-            raise TypeError(f"`attach` needs the value of a lock's block, or `run.held`, but got {type(held).__name__}")
+            raise TypeError(f"`attach` needs the value of `with client.lock(...)`, or `run.held`, but got {type(held).__name__}")
         self._fence = fence
         self._target = target
         self._held = held

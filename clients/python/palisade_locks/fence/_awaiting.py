@@ -53,7 +53,7 @@ def enter_for_task(block: object, change: Callable[[], None]) -> None:
     if (changes := _own_changes()) is not None:
         changes[block] = change
     elif _is_entered_in_copy():
-        what = "the statements of this block, because a worker thread enters it in a context that ends at once"
+        what = "the statements in this fenced scope, because a worker thread enters it in a context that ends immediately"
         raise refused(what, "Call `attach` in an `async def`, or attach a session or a connection.")
 
 

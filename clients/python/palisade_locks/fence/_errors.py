@@ -48,7 +48,7 @@ def refused(what: str, advice: str = "Use a connection that isn't attached.") ->
 
 def old_snapshot() -> FenceError:
     what = "a transaction whose snapshot is from before the hold's claim, because it could miss the last holder's writes"
-    return refused(what, "Begin a REPEATABLE READ or SERIALIZABLE transaction inside the block.")
+    return refused(what, "Begin a REPEATABLE READ or SERIALIZABLE transaction inside the fenced scope.")
 
 
 class StaleToken(FenceError, LockLost):

@@ -307,7 +307,7 @@ class Gate:
             if self.link.rolls_back(error):
                 self.close()
             elif not self.link.KNOWS_ROLLBACKS and not self.link.in_transaction():
-                self._failure = FenceError("CANNOT_DECIDE", "an error has rolled the transaction back", "Roll back, and repeat it.")
+                self._failure = FenceError("CANNOT_DECIDE", "an error has rolled the transaction back", "Roll back and retry it.")
             raise
         if kind == "savepoint":
             self._transaction.note_savepoint(sql)

@@ -99,7 +99,7 @@ def _replace(kind: type, name: str) -> None:
         if gate is None or (is_uncheckable and gate.is_busy) or type(raw) is not kind or not gate.is_active():
             return original(raw, *arguments, **named)
         if name == "_start_query":
-            raise refused("this method of a cursor", "Store the cursor instead, or take its method inside the block.")
+            raise refused("this method of a cursor", "Store the cursor instead, or look up its method inside the fenced scope.")
         return getattr(FencedConnection(raw, gate), name)(*arguments, **named)
 
     vars(call)["palisade_original"] = original

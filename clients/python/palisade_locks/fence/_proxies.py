@@ -196,7 +196,7 @@ class FencedConnection(Proxy):
         with self._gate.statement(text) as is_lone:
             # Connector/Python can't commit before its cursor has read the rows.
             if is_lone and method == "cmd_query":
-                raise refused("this cursor in autocommit mode", "Call `cursor()` inside the block.")
+                raise refused("this cursor in autocommit mode", "Call `cursor()` inside the fenced scope.")
             return self._gate.link.own(method)(*arguments, **named)
 
     def _reset(self, method: str, /, *arguments: Any, **named: Any) -> Any:

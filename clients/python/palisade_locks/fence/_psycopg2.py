@@ -43,7 +43,9 @@ def refuse_stored_methods(raw: object) -> None:
     for reference in _stored_methods():
         method = reference()
         if method and method.__self__.connection is raw and not method.__self__.closed:
-            raise refused(f"a stored `cursor.{method.__name__}`", "Store the cursor instead, or take its method inside the block.")
+            raise refused(
+                f"a stored `cursor.{method.__name__}`", "Store the cursor instead, or look up its method inside the fenced scope."
+            )
 
 
 def _replace(kind: type, name: str, fenced: Callable[..., Any]) -> None:

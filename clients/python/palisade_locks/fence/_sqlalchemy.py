@@ -100,7 +100,7 @@ def _engines_of(session: Session) -> set[Engine]:
 def _engine_of(session: Session) -> Engine:
     engines = _engines_of(session) or {session.get_bind().engine}
     if len({engine.dialect for engine in engines}) > 1:
-        raise refused("a session with several engines", "Attach each engine that has the marks.")
+        raise refused("a session with several engines", "Attach each engine that stores the high-water marks.")
     return engines.pop()
 
 
@@ -324,7 +324,7 @@ def _join(session: Session, _transaction: object, connection: Connection) -> Non
         if all(attachment.database == connection.dialect for attachment in _own[session]):
             _fence(connection.connection, connection.dialect, connection)
         else:
-            raise refused("a session with several engines", "Attach each engine that has the marks.")
+            raise refused("a session with several engines", "Attach each engine that stores the high-water marks.")
 
 
 def _commit(session: Session) -> None:

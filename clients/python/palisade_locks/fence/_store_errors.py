@@ -15,7 +15,7 @@ def _no_transaction() -> FenceError:
 
 
 def _no_marks() -> FenceError:
-    advice = "If the data is new, call `create` once. Otherwise the marks are lost, and you must restore them first."
+    advice = "If the data is new, call `create` once. Otherwise the high-water marks are lost; restore them first."
     return FenceError("CANNOT_DECIDE", "the database has no high-water marks", advice)
 
 
@@ -39,4 +39,4 @@ def _malformed(message: str) -> FenceError:
 
 
 def _contended() -> FenceError:
-    return FenceError("CONTENDED", "another write happened at the same time", "Repeat the transaction with the same token.")
+    return FenceError("CONTENDED", "another write happened at the same time", "Retry the transaction with the same token.")

@@ -83,7 +83,7 @@ fn warn_of_lists(rights: &[Right]) {
             let separate: Vec<String> =
                 pattern.split(',').map(|name| format!("'{verb} {}'", name.trim())).collect();
             say!(
-                "palisade: warning: '{right}' is one right for a name with a comma; for several, write: {}",
+                "palisade: warning: '{right}' is one permission for a name with a comma; for several, write: {}",
                 separate.join(" ")
             );
         }
@@ -163,8 +163,10 @@ impl Access<'_> {
         let rights: Vec<Right> =
             rights.iter().map(|right| held(right).unwrap_or_else(|| right.meant.clone())).collect();
         if let Some(missing) = rights.iter().find(|right| !current.contains(&right.to_string())) {
-            let error =
-                anyhow!("there is no right '{missing}' to remove; {}", show::sentence(principal, &current));
+            let error = anyhow!(
+                "there is no permission '{missing}' to remove; {}",
+                show::sentence(principal, &current)
+            );
             return Err(Failure::new(Exit::NOT_FOUND, error));
         }
         self.client.disallow(principal, &rights).await?;
@@ -186,7 +188,7 @@ impl Access<'_> {
         if principal.is_built_in() {
             return Err(Failure::new(
                 Exit::USAGE,
-                anyhow!("{principal} is built in, has all rights, and cannot be changed"),
+                anyhow!("{principal} is built in, has all permissions, and cannot be changed"),
             ));
         }
         let found =

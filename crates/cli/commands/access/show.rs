@@ -16,7 +16,7 @@ use crate::output::table;
 impl Access<'_> {
     pub(super) async fn list(&self) -> Result<Exit, Failure> {
         let list = v1::ListPrincipalsResponse { principals: self.client.principals().await?, more: false };
-        let header = ["PRINCIPAL", "RIGHTS", "SESSIONS", "LOCKS", "BYTES", "LAST SEEN", "CREDENTIAL"];
+        let header = ["PRINCIPAL", "PERMISSIONS", "SESSIONS", "LOCKS", "BYTES", "LAST SEEN", "CREDENTIAL"];
         self.output.print(|_| table(&header, list.principals.iter().map(row)), &list)?;
         Ok(Exit::OK)
     }
@@ -55,7 +55,7 @@ impl Access<'_> {
         };
         let right = right.filter(|_| !found.revoked).map(Right::to_string);
         let text = match &right {
-            Some(right) => format!("yes: {principal} has the right '{right}'"),
+            Some(right) => format!("yes: {principal} has the permission '{right}'"),
             None if found.revoked => format!("no: {principal} is revoked"),
             None => {
                 let denial = Denial { principal: principal.clone(), verb, target, rights };
@@ -71,7 +71,7 @@ impl Access<'_> {
 /// Returns the rights as a sentence, for example `worker may acquire orders/*`.
 pub(super) fn sentence(principal: &Principal, rights: &[String]) -> String {
     match rights {
-        [] => format!("{principal} has no rights"),
+        [] => format!("{principal} has no permissions"),
         _ if rights.contains(&Right::ADMIN.to_string()) => format!("{principal} is an admin"),
         _ => format!("{principal} may {}", rights.join(", ")),
     }

@@ -151,7 +151,7 @@ fn create(globals: &Globals, arguments: &NewArgs) -> anyhow::Result<()> {
     if arguments.readable {
         ensure!(
             is_file,
-            "--readable needs a file, because only you can open the folder of your named contexts"
+            "--readable needs a file, because only you can open the directory of your named contexts"
         );
         store::write_readable(&path, &context)?;
     } else {

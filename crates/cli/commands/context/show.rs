@@ -100,7 +100,8 @@ pub(super) fn show(globals: &Globals) -> anyhow::Result<()> {
 
 pub(super) fn authority(globals: &Globals) -> anyhow::Result<()> {
     let authority = globals.context()?.context.authority;
-    let authority = authority.context("no context with an authority is in use; name one with --context")?;
+    let authority =
+        authority.context("no context with a CA certificate is in use; name one with --context")?;
     Ok(io::stdout().write_all(authority.as_bytes())?)
 }
 

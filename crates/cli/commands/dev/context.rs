@@ -35,7 +35,7 @@ impl DevContext {
             Err(obstacle) => {
                 let folder = files::temporary_folder(tempfile::Builder::new().prefix("palisade-dev-"));
                 let folder = folder
-                    .with_context(|| format!("{obstacle:#}; set XDG_CONFIG_HOME to a writable folder"))?;
+                    .with_context(|| format!("{obstacle:#}; set XDG_CONFIG_HOME to a writable directory"))?;
                 let path = folder.path().join("dev.json");
                 store::write(&path, &context)?;
                 (path, Some(obstacle), Some(folder))

@@ -51,7 +51,7 @@ fn name_cut_links(status: &mut GetStatusResponse, own_views: &[Node]) {
         for problem in status.problems.iter_mut().filter(is_called_down) {
             if problem.topic() == Topic::Members {
                 problem.fix =
-                    format!("{} runs, because it responds to this program. {CHECK_LINKS}", node.name);
+                    format!("{} is running, because it responds to this command. {CHECK_LINKS}", node.name);
             }
         }
     }

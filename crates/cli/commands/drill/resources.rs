@@ -66,7 +66,7 @@ pub(super) async fn bucket(
         return Ok(Verdict::Unfenced(reason.to_owned()));
     }
     if !has_output && has_succeeded {
-        let reason = "the first run ended with 0, but its $PALISADE_OUTPUT is empty. It wrote elsewhere, or a cleaning removed its output";
+        let reason = "the first run ended with 0, but its $PALISADE_OUTPUT is empty. It wrote elsewhere, or a cleanup removed its output";
         return Ok(Verdict::Inconclusive(reason.to_owned()));
     }
     let outcome = match job::publish(publication, &first.end).await? {

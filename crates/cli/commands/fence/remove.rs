@@ -114,7 +114,7 @@ pub(super) async fn uninstall(globals: &Globals, arguments: &UninstallArgs) -> R
     if let Some(functions) = functions {
         if !arguments.yes {
             confirm(&format!(
-                "This removes all protection and all marks from {place}, so holders that have lost their lock can write again."
+                "This removes all protection and all high-water marks from {place}, so holders that have lost their lock can write again."
             ))?;
         }
         remove_all(&target, functions).await.map_err(|error| {

@@ -32,7 +32,7 @@ pub(super) async fn check(db: &Client, home: &str, accepted: &[String]) -> Resul
     let stop = |text| Err(DatabaseError::new(Exit::NO, text));
     if row.try_get(0)? {
         return stop(format!(
-            "fsync is off, so a crash could lose a mark, and no job could claim; turn it on. If the storage is durable by other means, as at Neon, add --accept {FSYNC_OFF}"
+            "fsync is off, so a crash could lose a high-water mark, and no job could claim; turn it on. If the storage is durable by other means, as at Neon, add --accept {FSYNC_OFF}"
         ));
     }
     match row.try_get::<_, Vec<String>>(1)?.into_iter().find(|name| !accepted.contains(name)) {
@@ -82,7 +82,7 @@ pub(super) fn limits(functions: &Functions) -> Vec<String> {
         ));
     } else if !home.starts_with("palisade") {
         limits.push(format!(
-            "the tables of the fence are in the schema {home}, where migration tools see them, because {owner} lacked the right CREATE on the database"
+            "the tables of the fence are in the schema {home}, where migration tools see them, because {owner} lacked the CREATE privilege on the database"
         ));
     }
     if !functions.is_ddl_fenced {

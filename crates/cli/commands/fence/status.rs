@@ -191,7 +191,7 @@ impl Status {
         if functions.is_outdated() {
             // A monitor must not fail when only this program is new.
             let list = if functions.is_usable() { &mut self.notes } else { &mut self.problems };
-            list.push("the functions are older than this program; run `palisade fence protect`".to_owned());
+            list.push("the functions are older than this binary; run `palisade fence protect`".to_owned());
         } else if !self.tables.is_empty() {
             self.notes.extend(risks::limits(functions));
         }
@@ -210,7 +210,9 @@ impl Status {
                 };
                 self.marks = rows.iter().map(mark).collect();
             }
-            Err(error) => self.problems.push(DatabaseError::from(error).during("read the marks").to_string()),
+            Err(error) => {
+                self.problems.push(DatabaseError::from(error).during("read the high-water marks").to_string())
+            }
         }
     }
 
@@ -265,7 +267,7 @@ impl Status {
         });
         let text = table(&["LOCK", "SLOT", "MARK", "CLUSTER"], rows);
         match self.mark_count - MARKS_MAX {
-            more @ 1.. => format!("{text}\nand {more} older marks"),
+            more @ 1.. => format!("{text}\nand {more} older high-water marks"),
             _ => text,
         }
     }

@@ -104,7 +104,7 @@ impl Findings<'_> {
         if let Some(row) = db.query_typed_opt(OTHER_MARKS, &[(table, Type::TEXT), (home, Type::TEXT)]).await?
         {
             self.problems.push(format!(
-                "{table} checks the marks in {home}, but the functions in the schema {} claim in other ones; protect it again",
+                "{table} checks the high-water marks in {home}, but the functions in the schema {} raise different ones; protect it again",
                 row.get::<_, &str>(0)
             ));
         }
@@ -161,7 +161,7 @@ impl Findings<'_> {
             marks.iter().filter(|(cluster, _, mark)| cluster == id && mark.cast_unsigned() > next)
         {
             self.problems.push(format!(
-                "the mark {mark} of {lock} is ahead of the cluster, whose next token is about {next}, so its jobs can't start; stop its writers, and lower the mark"
+                "the high-water mark {mark} of {lock} is ahead of the cluster, whose next token is about {next}, so its jobs can't start; stop its writers, and lower the mark"
             ));
         }
     }

@@ -28,7 +28,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The reason for giving up a request that `CallOp::overwrites`.
 pub(super) const MAYBE_CHANGED: &str =
-    "the change may have taken effect; read the current value before you repeat it";
+    "the change may have taken effect; read the current value before you retry it";
 
 /// The reason for giving up a sent request when the client ends.
 pub(super) const CLOSED_EARLY: &str = "the client was closed before the response";

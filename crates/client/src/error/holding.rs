@@ -23,7 +23,7 @@ pub enum ReleaseError {
     /// The effect is unknown, because the cluster didn't respond in time, or before the client was closed. The client
     /// repeats the release until it gets a response, or the session or the client ends.
     #[error(
-        "the cluster did not respond to the release in time, so its outcome is unknown; the client repeats it unless it is closed"
+        "the cluster did not respond to the release in time, so its outcome is unknown; the client retries it unless it is closed"
     )]
     Unavailable,
     /// No effect: the cluster refused the request for another reason.

@@ -87,12 +87,12 @@ fn command(principal: &str, change: AccessChange) -> Result<Command, BadArgument
 pub(super) fn rights(texts: &[String]) -> Result<Vec<Right>, BadArgument> {
     if texts.len() > RIGHTS_MAX {
         let text =
-            format!("a principal has at most {RIGHTS_MAX} rights, but the request has {}", texts.len());
+            format!("a principal has at most {RIGHTS_MAX} permissions, but the request has {}", texts.len());
         return Err(BadArgument::out_of_range(text, RIGHTS_MAX as u64));
     }
     texts
         .iter()
-        .map(|text| text.parse().map_err(|why| BadArgument::new(format!("invalid right: {why}"))))
+        .map(|text| text.parse().map_err(|why| BadArgument::new(format!("invalid permission: {why}"))))
         .collect()
 }
 
@@ -154,7 +154,7 @@ pub fn denied(denial: &Denial) -> v1::Error {
         Target::Prefix(prefix) => (format!("{verb} {prefix}*"), is_safe_to_quote(prefix.as_str())),
         Target::Session(session) => (format!("{verb} all locks of session {session}"), false),
         Target::NewSession => (format!("{verb} any lock, so it cannot open a session"), false),
-        Target::Cluster => ("manage the cluster, which needs the right `admin`".to_owned(), false),
+        Target::Cluster => ("manage the cluster, which needs the `admin` permission".to_owned(), false),
     };
     let mut text = format!("{principal} may not {action}; {}", describe_rights(rights));
     if has_advice && action.parse::<Right>().is_ok() {
@@ -165,7 +165,7 @@ pub fn denied(denial: &Denial) -> v1::Error {
 
 fn describe_rights(rights: &Rights) -> String {
     let mut all = rights.iter();
-    let Some(first) = all.next() else { return "it has no rights".to_owned() };
+    let Some(first) = all.next() else { return "it has no permissions".to_owned() };
     let mut text = format!("it may: {first}");
     while text.len() < LISTED_RIGHTS_BYTES
         && let Some(right) = all.next()

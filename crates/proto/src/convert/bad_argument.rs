@@ -106,7 +106,7 @@ pub(super) fn name_of(limit: LimitName) -> &'static str {
         LimitName::WaitersPerLock => "waiters per lock",
         LimitName::OutcomesPerSession => "remembered results per session",
         LimitName::Principals => "principals",
-        LimitName::Rights => "rights per principal",
+        LimitName::Rights => "permissions per principal",
         LimitName::PrincipalSessions => "sessions of this principal",
         LimitName::PrincipalLocks => "locks of this principal",
         LimitName::PrincipalBytes => "bytes of this principal",
@@ -129,7 +129,7 @@ pub(super) fn advice(limit: LimitName) -> &'static str {
             "send a higher `first_incomplete`, so that old results can be forgotten"
         }
         LimitName::Principals => "remove unused principals, or raise the limit",
-        LimitName::Rights => "replace several rights by one with a prefix",
+        LimitName::Rights => "replace several permissions with one for a prefix",
         LimitName::PrincipalSessions | LimitName::PrincipalLocks | LimitName::PrincipalBytes => {
             "close sessions or release locks, or ask an admin to run `palisade access limit`"
         }

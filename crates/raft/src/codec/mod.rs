@@ -40,7 +40,7 @@ pub(crate) const FIRST_VERSION: u8 = 1;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     #[error(
-        "{item} has format version {found}, but this program supports only versions up to {VERSION}; start a newer one"
+        "{item} has format version {found}, but this binary supports only versions up to {VERSION}; start a newer one"
     )]
     Newer { item: &'static str, found: u8 },
     #[error("{item} (format version {version}) is damaged: {why}")]
@@ -195,7 +195,7 @@ mod tests {
         assert_eq!(error, DecodeError::Newer { item: "a vote", found: VERSION + 1 });
         assert_eq!(
             error.to_string(),
-            "a vote has format version 7, but this program supports only versions up to 6; start a newer one"
+            "a vote has format version 7, but this binary supports only versions up to 6; start a newer one"
         );
     }
 

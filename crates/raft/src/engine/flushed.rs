@@ -57,8 +57,9 @@ impl Flushed {
         };
         let number = stored.unwrap_or(0);
         if number < confirmed {
-            let why =
-                format!("fsync {confirmed} was confirmed, but the readable part of the log ends with {ends}");
+            let why = format!(
+                "fsync {confirmed} was acknowledged, but the readable part of the log ends with {ends}"
+            );
             return Err(OpenError::damaged(log, why));
         }
         let file = disk.open(&path).map_err(failed)?;

@@ -98,7 +98,7 @@ impl Directory {
             && let Some(matched) = &metrics.borrow_watched().replication
             && matched.get(&target).copied().flatten().is_some_and(|matched| missing.index <= matched.index)
         {
-            let why = format!("node {target} has lost entry {}, which it had confirmed", missing.index);
+            let why = format!("node {target} has lost entry {}, which it had acknowledged", missing.index);
             return Err(Unreachable::from_string(why).into());
         }
         Ok(result)

@@ -252,7 +252,7 @@ async fn authority(State(api): State<Api>) -> Response {
     match api.coordinator.keyring.client_authority() {
         Some(pem) => ([(header::CONTENT_TYPE, "application/x-pem-file")], pem).into_response(),
         None => problem(&error::unknown_call(
-            "this node has no authority, because it runs without TLS".to_owned(),
+            "this node has no CA certificate, because it runs without TLS".to_owned(),
         )),
     }
 }

@@ -37,7 +37,7 @@ fn document() -> Value {
             "/.well-known/authority.pem",
             "authority",
             "application/x-pem-file",
-            "The CA certificate for the node's certificate.",
+            "The CA certificate that signed the node's certificate.",
         ),
     ] {
         let response = json!({ "description": text, "content": { media_type: {} } });

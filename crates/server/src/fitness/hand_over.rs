@@ -75,7 +75,7 @@ impl Handovers {
             if let Unfit::OftenPaused { lost_percent } = reason {
                 tracing::warn!(
                     lost_percent,
-                    "this leader is often paused, but no other node responds evenly"
+                    "this leader is often paused, but no other node is consistently responsive"
                 );
             }
             return;

@@ -74,7 +74,7 @@ pub(super) fn disk_space(member: &Member) -> Option<Problem> {
 fn disk_full(member: &Member) -> Option<Problem> {
     member.report.is_disk_full.then(|| {
         let text = format!(
-            "{}: its disk is full. The node continues by itself when there is room.",
+            "{}: its disk is full. The node resumes automatically when there is room.",
             member.node.name
         );
         Code::DiskFull.of_member(member, text, MAKE_ROOM)
@@ -84,7 +84,7 @@ fn disk_full(member: &Member) -> Option<Problem> {
 pub(super) fn snapshot_failed(member: &Member) -> Option<Problem> {
     let problem = &member.report.snapshot_problem;
     (!problem.is_empty()).then(|| {
-        let fix = "Make room on its disk, or check the disk. Don't restart the node: it writes a new snapshot by itself.";
+        let fix = "Make room on its disk, or check the disk. Don't restart the node: it writes a new snapshot automatically.";
         Code::SnapshotFailed.of_member(member, format!("{} {problem}.", member.node.name), fix)
     })
 }

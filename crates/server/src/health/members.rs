@@ -71,7 +71,7 @@ impl Survey {
         let reasons: String =
             waiting.map(|voter| format!("{} {}. ", voter.node.name, voter.report.not_ready)).collect();
         let text = format!("{reasons}No majority can store a grant.");
-        let fix = "Check these disks, and start the voters that are down. The nodes continue by themselves.";
+        let fix = "Check these disks, and start the voters that are down. The nodes resume automatically.";
         Code::NoQuorum.of_cluster(text, fix)
     }
 
@@ -133,7 +133,7 @@ impl Survey {
         let mut pairs = missing.zip(learners().filter(|learner| learner.node.ready));
         let Some((_, learner)) = pairs.find(|(other, _)| other.node.id == voter.node.id) else {
             return format!(
-                "Start {name} again. If it runs already, palisade doctor names its cut links. If its data is lost, start it with an empty data directory."
+                "Start {name} again. If it is already running, palisade doctor shows its broken links. If its data is lost, start it with an empty data directory."
             );
         };
         let when = match self.leader().zip(self.silence(voter)) {

@@ -102,7 +102,7 @@ fn check_request(coordinator: &Coordinator, request: &JoinRequest) -> Result<(),
     if request.newest_version < version.into() {
         let (release, known) = (&request.release, request.newest_version);
         return Err(Denial::Never(format!(
-            "the cluster uses version {version}, but this program ({release:.64}) knows only version {known}; start a newer \
+            "the cluster uses version {version}, but this binary ({release:.64}) knows only version {known}; start a newer \
              release of Palisade"
         )));
     }

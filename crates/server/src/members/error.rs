@@ -36,7 +36,7 @@ pub enum JoinError {
     )]
     ClockBeforeKey { name: String, clock: WallTime, created: String },
     #[error(
-        "the data directory is an old copy: its log ends at entry {end}, but this node has confirmed entry {confirmed}. \
+        "the data directory is an old copy: its log ends at entry {end}, but this node has acknowledged entry {confirmed}. \
          Move the directory away and start the node with --join; it then joins as a new node"
     )]
     OldDisk { end: u64, confirmed: u64 },

@@ -42,7 +42,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(3);
 const START_ALL: &str = "Start all nodes of --members, and check that they reach each other's peer ports.";
 const START_MAJORITY: &str = "Start a majority of the voters with their data, and check that they reach each other's peer ports. \
     If that data is gone for good: palisade help lost-quorum";
-const START_WITHOUT_JOIN: &str = "If the cluster exists, start its nodes with their data. To create a new one, also for a restore, \
+const START_WITHOUT_JOIN: &str = "If the cluster exists, start its nodes with their data. To create a new one, including for a restore, \
     start all nodes once with --members and without --join (PALISADE_JOIN): palisade help lost-quorum";
 const JOIN_OR_RESTART: &str =
     "If this lasts, start it with --join, or restart it if that cluster is gone for good.";

@@ -99,7 +99,7 @@ impl Rejections {
                 tracing::warn!(
                     %lock, slot = slot.0, token = presented.get(), client, %resource, lowest_accepted = refused.lowest_accepted.get(),
                     within = ?STORM_WINDOW, at_least = self.limits.storm_rejections,
-                    "rejection storm began: a stale holder repeats its rejected writes"
+                    "rejection storm began: a stale holder keeps retrying its rejected writes"
                 );
             }
         }

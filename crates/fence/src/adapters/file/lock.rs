@@ -76,6 +76,7 @@ fn failed(path: &Path, error: io::Error) -> FenceError {
     if error.kind() != io::ErrorKind::NotFound {
         return storage("locking", path, error);
     }
-    let reason = "it was deleted; end all writers, also suspended ones, and then create it as an empty file";
+    let reason =
+        "it was deleted; end all writers, including suspended ones, and then create it as an empty file";
     FenceError::Damaged { store: shown(path), reason: reason.to_owned() }
 }

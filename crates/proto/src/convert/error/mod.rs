@@ -92,7 +92,7 @@ pub fn no_quorum(retry_after_ms: u64) -> v1::Error {
 /// Returns the error for a request that may have been committed, or may be committed later (docs/internals/spec.md, section 6).
 pub fn outcome_unknown() -> v1::Error {
     ErrorName::OutcomeUnknown.error(
-        "it is unknown whether the request took effect; repeat it with the same number to get its result",
+        "it is unknown whether the request took effect; retry it with the same number to get its result",
     )
 }
 

@@ -61,8 +61,8 @@ pub(crate) fn adapt(routes: Routes) -> Routes {
         }
         let service = path.strip_prefix("/palisade.v1.").and_then(|rest| rest.split('/').next());
         if service.is_some_and(|service| GRPC_SERVICES.contains(&service)) {
-            let text = "this gRPC service was replaced by palisade.v1.LockService; use today's `palisade` program, or compile your \
-                        program with today's client library (see docs/operate/upgrade.md)";
+            let text = "this gRPC service was replaced by palisade.v1.LockService; use a current `palisade` binary, or compile your \
+                        application with a current client library (see docs/operate/upgrade.md)";
             return tonic::Status::unimplemented(text).into_http();
         }
         let own = path.strip_prefix("/v1/").and_then(|rest| PATHS.split(' ').find(|own| *own == rest));

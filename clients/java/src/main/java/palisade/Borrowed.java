@@ -30,7 +30,7 @@ final class Borrowed {
                 gate.exclusively(gate::join);
             }
         } catch (SQLException | PalisadeException error) {
-            Background.log(Level.WARNING, "the open transaction could not take the hold of its block: " + error.getMessage());
+            Background.log(Level.WARNING, "the open transaction could not be attached to the fenced scope: " + error.getMessage());
         }
     }
 

@@ -177,7 +177,7 @@ final class Checks {
         }
         if (entry.mayHaveOlderSnapshot && guard.hasOlderSnapshot(db)) {
             throw FenceException.refused("a transaction whose snapshot is older than the claim of " + guard.held.name()
-                    + ", because it could miss the last holder's writes; begin it inside the block, or use READ COMMITTED");
+                    + ", because it could miss the last holder's writes; begin it inside the fenced scope, or use READ COMMITTED");
         }
         entry.mayHaveOlderSnapshot = false;
         if (entry.claimsInside) {

@@ -37,7 +37,7 @@ record Context(
         }
         Optional<Path> folder = findFolder(environment);
         if (!named.isEmpty()) {
-            return read(folder.orElseThrow(() -> invalid("there is no folder for contexts: set HOME or XDG_CONFIG_HOME"))
+            return read(folder.orElseThrow(() -> invalid("there is no directory for contexts: set HOME or XDG_CONFIG_HOME"))
                     .resolve(named + ".json"));
         }
         if (!endpoints.isEmpty()) {

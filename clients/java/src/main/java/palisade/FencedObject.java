@@ -296,7 +296,7 @@ final class FencedObject implements InvocationHandler {
         SqlKind kind = SqlKind.of(text, gate.dialect);
         if (kind == SqlKind.REFUSED) {
             throw FenceException.refused("this SQL, because it could end its transaction and write afterwards; "
-                    + "send one statement at a time, and run DDL and procedures of MySQL outside the block, or on the pool itself");
+                    + "send one statement at a time, and run MySQL DDL and procedures outside the fenced scope or on the pool itself");
         }
         return kind;
     }

@@ -272,7 +272,8 @@ final class Gate {
             if (!INVALID_TERMINATION.equals(error.getSQLState())) {
                 throw error;
             }
-            throw FenceException.refused("a procedure that commits; commit each batch from your program, or call it outside the block");
+            throw FenceException.refused("a procedure that commits; "
+                    + "commit each batch from your application, or call it outside the fenced scope");
         }
     }
 

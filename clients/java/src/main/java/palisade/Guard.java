@@ -208,7 +208,7 @@ final class Guard {
     private void refuseDeadlock() throws FenceException {
         if (claimsInside.containsValue(Thread.currentThread())) {
             throw FenceException.refused("a second connection while this thread has claimed " + held.name()
-                    + " in an open transaction; end that transaction first, or begin it inside the block");
+                    + " in an open transaction; end that transaction first, or begin it inside the fenced scope");
         }
     }
 

@@ -83,7 +83,7 @@ abstract class Store {
     abstract void protect(Connection db, List<String> tables, Rule rule) throws SQLException;
 
     void report(Connection db, List<String> tables, Rule rule) throws SQLException {
-        throw new UnsupportedOperationException("only PostgreSQL has the step that reports; call protect");
+        throw new UnsupportedOperationException("only PostgreSQL supports report-only mode; call protect");
     }
 
     void unprotect(Connection db, List<String> tables) throws SQLException {

@@ -357,7 +357,7 @@ final class Transaction {
         }
         try {
             if (isOpen() && store.reopen(db) && failure == null) {
-                failure = FenceException.undecided("an error has rolled this transaction back; roll back, and repeat it", error);
+                failure = FenceException.undecided("an error has rolled this transaction back; roll back and retry it", error);
             }
         } catch (SQLException unknown) {
             doom(unknown);

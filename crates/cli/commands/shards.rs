@@ -88,7 +88,7 @@ the group.
 
 On SIGTERM or Ctrl-C, a member hands over all its shards without a lock-delay.
 
-The command has no standard input. It receives the same environment variables as under `palisade lock`, including:
+The command has no standard input. It receives the environment variables of `palisade lock` and the shard count. The most important are:
 
   PALISADE_SLOT           shard number, starting at 0
   PALISADE_TOKEN          fencing token; comparable only within one shard

@@ -1,5 +1,5 @@
 //! Writes the audit log: a line for each command of a client except keepalives, for the effects of log entries (such as
-//! grants), and for each refusal (docs/secure/access.md).
+//! grants), and for each refusal (docs/reference/audit-log.md).
 //!
 //! Lines are `tracing` events with the target `audit`, which the program prints as JSON. Every node writes the lines of all
 //! log entries. A request that never reaches the log appears only at the node that refused it.

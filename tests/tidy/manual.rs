@@ -25,6 +25,7 @@ fn the_pages_of_the_manual_are_short() {
     let is_internal = |path: &str| path.starts_with("docs/internals/");
     let read_first = [
         check(&pages, "the tutorial", TUTORIAL_WORDS_MAX, |path| path == READ_FIRST[0]),
+        check(&pages, "the quickstart", TUTORIAL_WORDS_MAX, |path| path == "docs/quickstart.md"),
         check(&pages, "the pages to read first", READ_FIRST_WORDS_MAX, |path| READ_FIRST.contains(&path)),
     ];
     let paths = pages.iter().map(|page| page.path.as_str());

@@ -14,6 +14,7 @@ mod manual;
 mod pages;
 mod paths;
 mod suites;
+mod terms;
 mod weight;
 
 use std::fs;

@@ -8,13 +8,13 @@ from cluster import REPOSITORY, Cluster
 FONT = "document.body.style.fontFamily = 'Inter, system-ui'"
 
 
-def save(tab, name, last):
+def save(tab, path, last):
     """Saves a screenshot of the page, from its top down to the element with the CSS selector `last`."""
     tab.page.evaluate(FONT)
     tab.resize(1200)
     box = tab.page.locator(last).bounding_box()
     area = {"x": 0, "y": 0, "width": 1200, "height": box["y"] + box["height"] + 32}
-    tab.page.screenshot(path=REPOSITORY / f"docs/console-{name}.png", clip=area, full_page=True)
+    tab.page.screenshot(path=REPOSITORY / path, clip=area, full_page=True)
 
 
 with Cluster() as cluster, chromium(trust_authority(cluster)) as browser:
@@ -23,8 +23,8 @@ with Cluster() as cluster, chromium(trust_authority(cluster)) as browser:
     tab.open(lock_page(scenes.INVOICES))
     scenes.frozen_holder(cluster, pause=0.6)
     tab.sees("10 writes accepted")
-    save(tab, "incident", ".steps")
+    save(tab, "docs/images/console-incident.png", ".steps")
     tab.click("link", "Overview")
     tab.page.mouse.move(0, 0)
     tab.sees("rejected 3 late writes")
-    save(tab, "overview", ".nodes")
+    save(tab, "docs/images/console-overview.png", ".nodes")

@@ -41,6 +41,17 @@ pub(super) async fn acquire(
     let mut is_told = globals.quiet;
     loop {
         let result = attempt(globals, client, plan, options, left()).await;
+        let may_wait = !options.nonblock && left().is_none_or(|left| left > RETRY_INTERVAL);
+        if may_wait && matches!(&result, Ok(Err(error)) if is_expiry(error)) {
+            if !globals.quiet {
+                say!(
+                    "palisade: the session expired while waiting for {}; rejoining the queue",
+                    plan.display_names
+                );
+            }
+            sleep(RETRY_INTERVAL).await;
+            continue;
+        }
         let patience = left().filter(|left| is_named && *left > RETRY_INTERVAL);
         let Some((cause, patience)) = outage(&result).zip(patience) else { return result };
         if !std::mem::replace(&mut is_told, true) {
@@ -54,13 +65,19 @@ pub(super) async fn acquire(
 fn outage(result: &Result<Acquired, Failure>) -> Option<String> {
     match result {
         Err(failure) if failure.exit == Exit::UNAVAILABLE => Some(failure.to_string()),
-        Ok(Err(
-            error @ (AcquireError::Unavailable { .. }
-            | AcquireError::Ended { ended: EndReason::Expired, .. }
-            | AcquireError::SessionLost(LostReason::Ended(EndReason::Expired) | LostReason::Unknown)),
-        )) => Some(error.to_string()),
+        Ok(Err(error @ AcquireError::Unavailable { .. })) => Some(error.to_string()),
         Ok(_) | Err(_) => None,
     }
+}
+
+/// Returns whether the session expired before the grant, for example during a pause. The command hasn't started, so it is safe to
+/// request the locks again in a new session.
+fn is_expiry(error: &AcquireError) -> bool {
+    matches!(
+        error,
+        AcquireError::Ended { ended: EndReason::Expired, .. }
+            | AcquireError::SessionLost(LostReason::Ended(EndReason::Expired) | LostReason::Unknown)
+    )
 }
 
 /// `wait` is the rest of `--wait`.

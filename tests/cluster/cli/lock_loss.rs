@@ -67,6 +67,25 @@ async fn palisade_paused_past_its_lease_stops_its_command() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn waiter_paused_past_its_lease_rejoins_the_queue() {
+    let live = Live::start(1).await;
+    let client = live.client(Duration::from_secs(60));
+    let session = client.open_session().await.unwrap();
+    let guard = palisade_testkit::live::hold(&session, "jobs").await;
+    let has_waiters =
+        async |count| (client.get_lock(&name("jobs")).await.unwrap().queue.len() == count).then_some(());
+    let mut wrapper = Wrapper::start(&live, &["jobs", "--ttl", "4s", "--", "echo", "ran"]);
+    eventually("the command waits", async || has_waiters(1).await).await;
+    wrapper.signal(Signal::STOP);
+    eventually("the waiter's session expires", async || has_waiters(0).await).await;
+    wrapper.signal(Signal::CONT);
+    guard.release().await.unwrap();
+    assert_eq!(wrapper.line().await.as_deref(), Some("ran"));
+    assert_eq!(wrapper.code().await, Some(0));
+    client.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn command_does_not_outlive_palisade() {
     let live = Live::start(1).await;
     let client = live.client(Duration::from_secs(60));

@@ -60,6 +60,21 @@ def _postgres(port, address):
 
 
 @contextlib.contextmanager
+def postgres_standby(primary_folder, primary_port, port):
+    """Runs a streaming standby on this port of 127.0.0.1, for the PostgreSQL with its socket in `primary_folder`."""
+    programs = postgres_programs()
+    data = f"{primary_folder}/standby-{port}"
+    options = {"cwd": primary_folder, "user": Path(primary_folder).owner()}
+    source = ["-U", "postgres", "-h", primary_folder, "-p", str(primary_port)]
+    subprocess.run([programs / "pg_basebackup", *source, "-NR", "-c", "fast", "-D", data], check=True, **options)
+    command = [programs / "postgres", "-D", data, "-k", "", "-p", str(port), "-h", "127.0.0.1"]
+    is_ready = [programs / "pg_isready", "-U", "postgres", "-h", "127.0.0.1", "-p", str(port)]
+    with _running(command, is_ready, signal.SIGINT, f"{data}.log", **options):
+        yield
+    shutil.rmtree(data)
+
+
+@contextlib.contextmanager
 def pgbouncer(folder, server_port, setting=""):
     """Yields the port of a PgBouncer in transaction mode, for the PostgreSQL with its socket in this folder."""
     port = free_port()

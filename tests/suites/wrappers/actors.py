@@ -4,6 +4,7 @@ import contextlib
 import functools
 import json
 import subprocess
+import sys
 import threading
 from pathlib import Path
 
@@ -13,6 +14,10 @@ HERE = Path(__file__).parent
 LANGUAGES = sorted(build.parent.name for build in HERE.glob("*/build"))
 # This limit only ends a scenario that hangs.
 ANSWER_SECONDS = 60
+# An actor starts a line of its stderr with this for each logged error and each uncaught exception.
+ERROR_PREFIX = "LOGGED ERROR: "
+# These lines of all actors, since the last test ended.
+logged_errors = []
 
 
 @functools.cache
@@ -29,8 +34,16 @@ class Actor(contextlib.AbstractContextManager):
 
     def __init__(self, language, environment, launcher=()):
         self.language = language
-        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "encoding": "utf-8"}
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "encoding": "utf-8"}
         self.process = subprocess.Popen([*launcher, built(language) / "actor"], env=environment, **pipes)
+        threading.Thread(target=self.forward_errors, daemon=True).start()
+
+    def forward_errors(self):
+        with self.process.stderr as lines:
+            for line in lines:
+                if line.startswith(ERROR_PREFIX):
+                    logged_errors.append(f"{self.language}: {line.removeprefix(ERROR_PREFIX).strip()}")
+                sys.stderr.write(line)
 
     def __exit__(self, *_):
         self.process.kill()

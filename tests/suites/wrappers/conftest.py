@@ -1,10 +1,11 @@
 """Starts one cluster and one server of each kind for all tests. A language has one actor for most of them."""
 
 import contextlib
+import re
 
 import databases
 import pytest
-from actors import LANGUAGES, Actor
+from actors import LANGUAGES, Actor, logged_errors
 from cluster import FEW_NODES, Cluster, free_port
 from program import Program
 from stores import Mysql, Postgres, Sqlite
@@ -17,6 +18,7 @@ IGNORED = "ignore_startup_parameters = extra_float_digits"
 
 def pytest_configure(config):
     config.addinivalue_line("markers", "stores(*names): the scenario applies only to these stores")
+    config.addinivalue_line("markers", "logs(pattern): an actor may log errors that match this regular expression")
 
 
 def pytest_generate_tests(metafunc):
@@ -25,6 +27,15 @@ def pytest_generate_tests(metafunc):
         kinds = marker.args if marker else STORES
         cases = [(language, kind) for language in LANGUAGES for kind in kinds if (language, kind) not in UNSUPPORTED]
         metafunc.parametrize(("language", "kind"), cases)
+
+
+@pytest.fixture(autouse=True)
+def nothing_unexpected_is_logged(request):
+    """Pools and ORMs often log an error and go on, for example with a new connection, so a scenario alone would pass."""
+    yield
+    patterns = [marker.args[0] for marker in request.node.iter_markers("logs")]
+    lines = [logged_errors.pop(0) for _ in range(len(logged_errors))]
+    assert [line for line in lines if not any(re.search(pattern, line) for pattern in patterns)] == []
 
 
 @pytest.fixture(scope="session")

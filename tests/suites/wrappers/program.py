@@ -94,6 +94,11 @@ class Connection:
         self.block = {"hold": hold and hold.label}
         return self
 
+    def nested(self, *holds):
+        """Runs the next calls in nested blocks of these holds, the outermost first."""
+        self.block = {"hold": holds[-1].label, "outer": [hold.label for hold in holds[:-1]]}
+        return self
+
     def do(self, do, **fields):
         return self.actor.do(do, connection=self.label, **self.block | fields)
 

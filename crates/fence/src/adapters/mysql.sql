@@ -504,9 +504,11 @@ checking: BEGIN
         hold = concat(left(sha2(concat_ws('/', checked, cluster_bytes, slot_number, lock_bytes), 256), 16), ','),
         is_seen = coalesce(locate(hold, @palisade_seen), 0) > 0;
     -- This bounds a frozen transaction that no claim ends. Only MariaDB has a timeout for exactly this.
-    SET @palisade_writer = coalesce(@palisade_writer, uuid())
-        /*M! , SESSION idle_write_transaction_timeout = CAST(IF(@@idle_write_transaction_timeout + @@idle_transaction_timeout = 0,
-            30, @@idle_write_transaction_timeout) AS UNSIGNED) */;
+    -- @palisade_set_timeout tells a pool wrapper to turn it off again before other code uses the connection.
+    IF FALSE /*M! OR @@idle_write_transaction_timeout + @@idle_transaction_timeout = 0 */ THEN
+        SET @palisade_set_timeout = TRUE /*M! , SESSION idle_write_transaction_timeout = 30 */;
+    END IF;
+    SET @palisade_writer = coalesce(@palisade_writer, uuid());
     IF kind = 'claim' THEN
         BEGIN
             DECLARE EXIT HANDLER FOR 1568 SET is_in_transaction = TRUE;
@@ -623,8 +625,10 @@ checking: BEGIN
     IF @palisade_shared_for <=> CAST(json_array(database(), of_cluster, of_lock, of_slot, presented) AS binary)
         AND @palisade_gap IS NULL AND is_used_lock(concat('palisade seat ', coalesce(@palisade_seat, 0))) = connection_id()
         AND @@global.innodb_flush_log_at_trx_commit = 1 AND (@@global.sync_binlog = 1 OR NOT @@global.log_bin)
-        /*M! AND @@idle_write_transaction_timeout + @@idle_transaction_timeout > 0 */
     THEN
+        IF FALSE /*M! OR @@idle_write_transaction_timeout + @@idle_transaction_timeout = 0 */ THEN
+            SET @palisade_set_timeout = TRUE /*M! , SESSION idle_write_transaction_timeout = 30 */;
+        END IF;
         BEGIN
             -- The token isn't the mark, or no transaction is open, or it is read-only.
             DECLARE EXIT HANDLER FOR 1048, 1305, 1792 BEGIN END;

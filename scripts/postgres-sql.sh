@@ -9,7 +9,9 @@ assemble() {
     while IFS= read -r line; do
         if [[ $line == '-- include '* ]]; then
             # The file must fit into one argument of a command. So it has tabs, and of the comments only the headings.
-            sed '/^-- ## /!{/^ *--\( \|$\)/d}' "$SOURCE/${line#-- include }" | unexpand --first-only --tabs=4
+            # It also has the abbreviation that install.sql expands, except where installers look for the names of the functions.
+            sed -e '/^-- ## /!{/^ *--\( \|$\)/d}' -e '/REPLACE FUNCTION @home@/!s/@home@\.palisade_/@_/g' \
+                "$SOURCE/${line#-- include }" | unexpand --first-only --tabs=4
             echo
         else
             printf '%s\n' "$line"

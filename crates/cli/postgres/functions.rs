@@ -6,7 +6,7 @@ use super::{DatabaseError, SCHEMA};
 use crate::exit::Exit;
 
 /// The result of `palisade_version` in [`SCHEMA`].
-const VERSION: i32 = 5;
+const VERSION: i32 = 6;
 
 /// The functions and marks of a database.
 pub(crate) struct Functions {

@@ -26,7 +26,7 @@
 -- keeps the marks. The file is one statement, so writers see either all old functions or all new ones.
 DO $install$
 DECLARE
-    version CONSTANT int := 5;
+    version CONSTANT int := 6;
     callers_path text := current_setting('search_path');
     callers_body_check text := current_setting('check_function_bodies');
     callers_schema regnamespace := quote_ident(current_schema());
@@ -67,7 +67,7 @@ ELSE
 source := $functions$
 
 -- Returns the version of these functions. The versions 1 and 2 don't have this function. Installers read its text, without a call.
-CREATE OR REPLACE FUNCTION @home@.palisade_version() RETURNS int LANGUAGE sql AS $$ SELECT 5 /* in @home@ */ $$;
+CREATE OR REPLACE FUNCTION @home@.palisade_version() RETURNS int LANGUAGE sql AS $$ SELECT 6 /* in @home@ */ $$;
 
 -- include tables.sql
 -- include rights.sql
@@ -91,6 +91,8 @@ CREATE OR REPLACE FUNCTION @home@.palisade_version() RETURNS int LANGUAGE sql AS
 -- include setup.sql
 $functions$;
 names := ARRAY(SELECT name[1] FROM regexp_matches(source, 'REPLACE FUNCTION @home@.([a-z_]+)', 'g') AS name);
+-- To keep this file small, @_ stands for the start of our qualified names.
+source := replace(source, '@_', '@home@.palisade_');
 EXECUTE replace(replace(source, '@functions@', names::text), '@home@', home::text);
 EXECUTE format('SELECT %s.palisade_set_up($1, $2)', home) USING front, owner;
 EXECUTE format('SELECT %s.palisade_add_aliases($1)', home) USING CASE WHEN is_elsewhere THEN callers_schema END;

@@ -67,12 +67,30 @@ BEGIN
 END
 $$;
 
+-- Returns how long a wait may take under statement_timeout, which can be negative, or NULL without one. No function can extend that
+-- timeout, so this keeps 50 ms for ending sessions and halves the rest. In a query with several statements, statement_timestamp is
+-- the start of the first one, so the deadline that it gives can be in the past.
+CREATE OR REPLACE FUNCTION @home@.palisade_longest_wait() RETURNS interval LANGUAGE sql AS $$
+    SELECT (least(timeout, nullif(greatest(statement_timestamp() + timeout - clock_timestamp(), '0'), '0')) - '50 ms') / 2
+        FROM nullif(current_setting('statement_timeout')::interval, '0') AS timeout
+$$;
+
+-- Returns whether another session of this user has been idle in its transaction since before this statement, without a token for the
+-- mark. It may belong to the caller: if a fenced scope begins inside a transaction, a pool wrapper claims on a second connection.
+CREATE OR REPLACE FUNCTION @home@.palisade_has_idle_peer(key bigint) RETURNS boolean LANGUAGE sql AS $$
+    SELECT pg_stat_clear_snapshot();
+    SELECT EXISTS (SELECT FROM pg_stat_activity AS peer
+        WHERE usename = session_user AND datname = current_database() AND state = 'idle in transaction'
+            AND state_change < statement_timestamp()
+            AND NOT EXISTS (SELECT FROM pg_locks WHERE pid = peer.pid AND objsubid = 2 AND classid = (key >> 31)::oid))
+$$;
+
 -- A program may release its lock before it commits. The next holder learns of the release from its grant, and sets
 -- palisade.after_release to its own token. This then notes until when it ends no session, which is before its own timeouts.
 CREATE OR REPLACE FUNCTION @home@.palisade_begin_grace(token bigint) RETURNS void LANGUAGE sql AS $$
     SELECT set_config('palisade.grace_end', CASE WHEN current_setting('palisade.after_release', true) = token::text
         THEN extract(epoch FROM clock_timestamp() + least('30 s', nullif(current_setting('lock_timeout')::interval, '0') * 2 / 3,
-            nullif(current_setting('statement_timeout')::interval, '0') / 2))::text ELSE '' END, true)
+            @home@.palisade_longest_wait()))::text ELSE '' END, true)
 $$;
 
 -- Returns what is left of that time, or NULL.
@@ -103,7 +121,7 @@ END
 $$;
 
 -- Ends the sessions whose open transaction has a lower token for this mark. Returns those that are left for the caller to try with
--- its own rights. It ends none for a role that may not claim. `marks` is ignored.
+-- its own rights, and a NULL for each one that it has ended. It ends none for a role that may not claim. `marks` is ignored.
 CREATE OR REPLACE FUNCTION @home@.palisade_end_stale(marks regclass, high_key int, low_key int, token bigint) RETURNS SETOF int
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -122,6 +140,7 @@ BEGIN
         BEGIN
             PERFORM @home@.palisade_require_claimer(@home@.palisade_caller());
             PERFORM pg_terminate_backend(stale);
+            RETURN NEXT NULL;
         EXCEPTION WHEN insufficient_privilege THEN
             RETURN NEXT stale;
         END;
@@ -130,6 +149,7 @@ END
 $$;
 
 -- Writes the token as the mark, or only takes the exclusive lock of the mark. While it waits, it ends the sessions of earlier holders.
+-- It gives up after the caller's lock_timeout. If it has ended a session, it waits 1 s longer, because that session needs time to exit.
 CREATE OR REPLACE FUNCTION @home@.palisade_insist(cluster text, lock text, slot bigint, token bigint, writes_mark boolean)
 RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -137,14 +157,21 @@ DECLARE
     callers_timeout text := current_setting('lock_timeout');
     patience interval := nullif(callers_timeout::interval, '0');
     began timestamptz := clock_timestamp();
-    -- An earlier holder that is merely slow gets this time for its commit.
-    wait interval := least('1 s', patience, nullif(current_setting('statement_timeout')::interval, '0') / 2);
+    idle_timeout interval := nullif(current_setting('idle_in_transaction_session_timeout')::interval, '0');
+    -- Soon after this time, the server would end a transaction that the caller has left open on another connection.
+    idle_end timestamptz := began + greatest(idle_timeout / 2, idle_timeout - '1 s');
+    -- An earlier holder that is merely slow gets this time for its commit. Without `writes_mark`, this is usually the call in the
+    -- trigger of palisade_write_mark, whose lock_timeout is already the wait of the outer call.
+    wait interval := least('1 s', CASE WHEN writes_mark THEN patience * 2 / 3 ELSE patience END, idle_end - began);
     rounds int := 0;
+    extra interval := '0';
+    waited interval;
     stale int;
 BEGIN
     LOOP
         EXIT WHEN writes_mark AND @home@.palisade_mark(cluster, lock, slot) >= token;
         BEGIN
+            wait := least(wait, @home@.palisade_longest_wait());
             PERFORM set_config('lock_timeout', greatest(1, extract(epoch FROM wait) * 1000)::int::text, true);
             IF writes_mark THEN
                 PERFORM @home@.palisade_write_mark(cluster, lock, slot, token, false);
@@ -154,14 +181,22 @@ BEGIN
             PERFORM set_config('lock_timeout', callers_timeout, true);
             RETURN;
         EXCEPTION WHEN lock_not_available THEN
+            -- This is measured first, so that the last round always looks for stale sessions after the end of the grace period.
+            waited := clock_timestamp() - began;
+            IF began + waited >= idle_end THEN
+                PERFORM set_config('palisade.grace_end', '', true) WHERE @home@.palisade_has_idle_peer(key);
+                idle_end := NULL;
+            END IF;
             FOR stale IN SELECT @home@.palisade_end_stale(NULL::regclass, (key >> 31)::int, (key & 2147483647)::int, token) LOOP
                 BEGIN
                     PERFORM pg_terminate_backend(stale);
+                    extra := '1 s';
                 EXCEPTION WHEN insufficient_privilege THEN
                     RAISE WARNING 'palisade: waiting for process %, which has a stale token; this role may not end it', stale;
                 END;
             END LOOP;
-            IF clock_timestamp() - began >= patience THEN
+            -- If both timeouts expire at almost the same time, PostgreSQL reports only lock_timeout and forgets the other one.
+            IF waited >= least(patience + extra, nullif(current_setting('statement_timeout')::interval, '0')) THEN
                 RAISE;
             END IF;
         END;
@@ -169,7 +204,7 @@ BEGIN
         -- looks for a deadlock only in a wait that is longer than deadlock_timeout.
         rounds := rounds + 1;
         wait := CASE WHEN rounds <= 3 THEN '200 ms' ELSE current_setting('deadlock_timeout')::interval + '1 s' END;
-        wait := least(wait, began + patience - clock_timestamp(), @home@.palisade_grace_left());
+        wait := least(wait, least(began + patience + extra, idle_end) - clock_timestamp(), @home@.palisade_grace_left());
     END LOOP;
 END
 $$;

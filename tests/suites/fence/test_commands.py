@@ -24,7 +24,7 @@ def test_protect_status_and_unprotect(site):
     site.assert_writes(PGUSER="owner")
     site.assert_refused(WRITE)
     status = site.status()
-    assert (status["version"], status["ddl_fenced"], status["problems"]) == (5, True, [])
+    assert (status["version"], status["ddl_fenced"], status["problems"]) == (6, True, [])
     assert [(table["table"], table["locks"]) for table in status["tables"]] == [("orders", [site.lock])]
     assert [mark["lock"] for mark in status["marks"]] == [site.lock]
     assert f"before, by the lock {site.lock} of" in site.protect("--lock", "other", PGUSER="owner").stderr

@@ -96,7 +96,7 @@ def test_application_runs_from_protect_to_uninstall(site):
         assert "palisade_marks" in site.tool("pg_dump", PGUSER="app")
         site.must("fence", "unprotect", *BENCH[::3])
         assert "all high-water marks" in site.run("fence", "uninstall").stderr
-        assert site.status()["version"] == 5
+        assert site.status()["version"] == 6
         site.must("fence", "uninstall", "--yes")
     assert schema_of(site) == before
 

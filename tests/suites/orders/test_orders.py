@@ -74,7 +74,7 @@ BUGS = [(name, group, COMMON_BUGS[file], EITHER) for name, (_, file) in STORES.i
     ("postgres", two_holders, "1e0699e", MISSED_WRITE),
     ("postgres", two_holders, ("AND pg_catalog.pg_try_advisory_xact_lock_shared(numbers[3])", ""), STALE_WRITE),
     ("postgres", two_holders, ("'by_token', numbers[3])), known)", "'by_token', numbers[3])), 0)"), MISSED_WRITE),
-    ("postgres", two_holders, ("WHEN 'by_id' THEN @home@.palisade_next_bound()", "WHEN 'by_id' THEN 1"), MISSED_WRITE),
+    ("postgres", two_holders, ("WHEN 'by_id' THEN @_next_bound()", "WHEN 'by_id' THEN 1"), MISSED_WRITE),
     ("postgres", early_snapshots, ("(txid_snapshot_xmax(seen), bound)", "(1, 0)"), MISSED_WRITE),
     ("postgres", early_snapshots, ("WHERE oid >= 16384 AND NOT", "WHERE false AND NOT"), MISSED_WRITE),
     ("mysql", early_snapshots, "1e0699e", MISSED_WRITE),

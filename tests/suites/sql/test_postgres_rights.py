@@ -1,6 +1,9 @@
 """The fence takes no right from a role, and gives none to a role that may not claim."""
 
+import re
+
 import pytest
+from cluster import REPOSITORY
 from common import CLUSTER, LOCK, NEW, OLD, hold
 from postgres_common import INSERT, call, claim, outcome, protect, set_up, value
 
@@ -159,3 +162,12 @@ def test_name_of_a_role_or_schema_stays_with_its_user(connect, taken):
         PostgresFence.install(db)
         claim(db, OLD)
         assert value(db, "SELECT mark FROM palisade_2.palisade_marks") == OLD
+
+
+def test_manual_lists_the_security_definer_functions(connect):
+    page = (REPOSITORY / "docs/fence/postgres-admin.md").read_text()
+    section = page.split("### `SECURITY DEFINER` functions")[1].split("\n#")[0]
+    installed = dict(set_up(connect).execute("SELECT proname, proconfig FROM pg_proc WHERE prosecdef").fetchall())
+    assert sorted(re.findall(r"`(palisade_\w+)`", section)) == sorted(installed)
+    assert f"These {len(installed)} functions" in section
+    assert all("search_path=pg_catalog, pg_temp" in settings for settings in installed.values())

@@ -165,11 +165,12 @@ def test_read_only_transaction_can_still_share(connect):
     assert outcome(set_up(connect), f"BEGIN READ ONLY; {call('palisade_share', OLD)}; COMMIT") is None
 
 
-def test_migration_of_another_role_leaves_version_4_in_use(connect):
+@pytest.mark.parametrize(("release", "version"), [("1e0699e", 4), ("4360c38", 5)])
+def test_migration_of_another_role_leaves_the_old_version(connect, release, version):
     admin, other, warnings = connect(), connect("app"), []
-    admin.execute(released("postgres.sql", "1e0699e"))
+    admin.execute(released("postgres.sql", release))
     other.add_notice_handler(lambda notice: warnings.append(notice.message_primary))
     other.execute(PostgresFence.SCHEMA)
-    assert warnings == ["palisade: the functions stay at version 4, because only the role postgres can upgrade them"]
+    assert warnings == [f"palisade: the functions stay at version {version}, because only the role postgres can upgrade them"]
     PostgresFence.install(admin)
-    assert value(other, "SELECT palisade_version()") == 5
+    assert value(other, "SELECT palisade_version()") == 6

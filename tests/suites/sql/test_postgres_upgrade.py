@@ -15,7 +15,7 @@ from palisade_locks.fence import PostgresFence
 def test_installed_file_is_made_from_its_source():
     assert subprocess.run([REPOSITORY / "scripts/postgres-sql.sh", "--check"], check=False).returncode == 0
     # Linux limits one argument, as in `psql -c "$(palisade fence print postgres)"`.
-    assert len(PostgresFence.SCHEMA) < 128 * 1024
+    assert len(PostgresFence.SCHEMA.encode()) < 128 * 1024
 
 
 def install_release(connect, release, installer):
@@ -62,6 +62,18 @@ def test_upgrade_under_load_fails_no_holder_and_admits_no_other(connect, release
     assert {outcome(*holder) for holder in holders} == {"PF412"}
     db.execute(f"SELECT palisade_uninstall(); {INSERT}")
     assert value(db, "SELECT count(*) FROM pg_proc WHERE proname ^@ 'palisade'") == 0
+
+
+@pytest.mark.parametrize("release", releases_with("postgres.sql"))
+def test_upgrade_brings_the_takeover_of_version_6(connect, release):
+    [(frozen, write), *_] = install_release(connect, release, "postgres")
+    successor = connect()
+    PostgresFence.install(successor)
+    assert value(successor, "SELECT palisade_version()") == 6
+    frozen.execute(f"BEGIN; {write}")
+    successor.execute("SET lock_timeout = '50ms'")
+    claim(successor, NEW)
+    assert outcome(frozen, "COMMIT")
 
 
 def test_upgrade_stores_the_rules_of_version_3(connect):

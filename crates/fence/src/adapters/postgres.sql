@@ -26,7 +26,7 @@
 -- keeps the marks. The file is one statement, so writers see either all old functions or all new ones.
 DO $install$
 DECLARE
-    version CONSTANT int := 5;
+    version CONSTANT int := 6;
     callers_path text := current_setting('search_path');
     callers_body_check text := current_setting('check_function_bodies');
     callers_schema regnamespace := quote_ident(current_schema());
@@ -138,14 +138,14 @@ ELSE
 source := $functions$
 
 -- Returns the version of these functions. The versions 1 and 2 don't have this function. Installers read its text, without a call.
-CREATE OR REPLACE FUNCTION @home@.palisade_version() RETURNS int LANGUAGE sql AS $$ SELECT 5 /* in @home@ */ $$;
+CREATE OR REPLACE FUNCTION @home@.palisade_version() RETURNS int LANGUAGE sql AS $$ SELECT 6 /* in @home@ */ $$;
 
 -- ## The tables of the marks and of the rules
 
 DO $$
 BEGIN
-	IF to_regclass('@home@.palisade_rules') IS NULL THEN
-		CREATE TABLE @home@.palisade_rules (
+	IF to_regclass('@_rules') IS NULL THEN
+		CREATE TABLE @_rules (
 			schema_name name NOT NULL,
 			table_name name NOT NULL,
 			cluster text NOT NULL,
@@ -161,7 +161,7 @@ $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_create_marks() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-	CREATE TABLE @home@.palisade_marks (
+	CREATE TABLE @_marks (
 		cluster text COLLATE "C" NOT NULL,
 		lock text COLLATE "C" NOT NULL,
 		slot bigint NOT NULL CHECK (slot >= 0),
@@ -169,7 +169,7 @@ BEGIN
 		admitted xid8,
 		PRIMARY KEY (cluster, lock, slot)
 	);
-	PERFORM @home@.palisade_revoke_defaults('@home@.palisade_marks'::regclass);
+	PERFORM @_revoke_defaults('@_marks'::regclass);
 END
 $$;
 
@@ -186,14 +186,14 @@ DECLARE
 	place text := marks;
 	given record;
 BEGIN
-	IF @home@.palisade_is_replicated(marks) THEN
-		EXECUTE format('CREATE VIEW @home@.palisade_marks AS TABLE %s', marks);
-		PERFORM @home@.palisade_revoke_all('@home@.palisade_marks'::regclass);
+	IF @_is_replicated(marks) THEN
+		EXECUTE format('CREATE VIEW @_marks AS TABLE %s', marks);
+		PERFORM @_revoke_all('@_marks'::regclass);
 		RETURN;
 	END IF;
 	EXECUTE format('ALTER TABLE %s SET SCHEMA @home@', marks);
-	EXECUTE format('CREATE VIEW %s AS TABLE @home@.palisade_marks', place);
-	PERFORM @home@.palisade_revoke_all(place::regclass);
+	EXECUTE format('CREATE VIEW %s AS TABLE @_marks', place);
+	PERFORM @_revoke_all(place::regclass);
 	FOR given IN
 		SELECT acl.*, columns FROM (
 			SELECT coalesce(relacl, acldefault('r', relowner)), '' FROM pg_class WHERE oid = marks
@@ -201,9 +201,9 @@ BEGIN
 		) AS lists(list, columns), aclexplode(list) AS acl
 	LOOP
 		EXECUTE format('GRANT %s %s ON %s TO %s %s', given.privilege_type, given.columns, place,
-			@home@.palisade_grantee(given.grantee), CASE WHEN given.is_grantable THEN 'WITH GRANT OPTION' END);
+			@_grantee(given.grantee), CASE WHEN given.is_grantable THEN 'WITH GRANT OPTION' END);
 	END LOOP;
-	PERFORM @home@.palisade_revoke_all(marks);
+	PERFORM @_revoke_all(marks);
 END
 $$;
 
@@ -212,9 +212,9 @@ BEGIN
 	IF coalesce(current_query(), '') !~ 'COPY [^ ]*palisade_[^;]* FROM stdin' THEN
 		RETURN NEW;
 	ELSIF TG_TABLE_NAME = 'palisade_rules' THEN
-		PERFORM FROM @home@.palisade_rules WHERE schema_name = NEW.schema_name AND table_name = NEW.table_name;
+		PERFORM FROM @_rules WHERE schema_name = NEW.schema_name AND table_name = NEW.table_name;
 	ELSE
-		UPDATE @home@.palisade_marks SET mark = greatest(mark, NEW.mark) WHERE cluster = NEW.cluster AND lock = NEW.lock AND slot = NEW.slot;
+		UPDATE @_marks SET mark = greatest(mark, NEW.mark) WHERE cluster = NEW.cluster AND lock = NEW.lock AND slot = NEW.slot;
 	END IF;
 	RETURN CASE WHEN NOT FOUND THEN NEW END;
 END
@@ -222,28 +222,28 @@ $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_guard_tables() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	marks regclass := (SELECT oid FROM @home@.palisade_relations() WHERE relname = 'palisade_marks' AND relkind = 'r');
+	marks regclass := (SELECT oid FROM @_relations() WHERE relname = 'palisade_marks' AND relkind = 'r');
 	needed record;
 BEGIN
 	IF EXISTS (SELECT FROM pg_trigger WHERE tgrelid = marks AND tgname = 'palisade_durable' AND tgqual IS NULL) THEN
-		PERFORM @home@.palisade_lock_tables(ARRAY[marks], 'ACCESS EXCLUSIVE');
+		PERFORM @_lock_tables(ARRAY[marks], 'ACCESS EXCLUSIVE');
 		EXECUTE format('DROP TRIGGER palisade_durable ON %s', marks);
 	END IF;
 	FOR needed IN
 		SELECT relation, name, definition, tgenabled FROM (VALUES
 			(marks, 'palisade_changes', 'TRIGGER %I BEFORE INSERT OR UPDATE OR DELETE ON %s
-				FOR EACH ROW EXECUTE FUNCTION @home@.palisade_lock_change()'),
+				FOR EACH ROW EXECUTE FUNCTION @_lock_change()'),
 			(marks, 'palisade_durable', 'CONSTRAINT TRIGGER %I AFTER INSERT OR UPDATE ON %s DEFERRABLE INITIALLY DEFERRED
-				FOR EACH ROW WHEN (current_query() IS NOT NULL) EXECUTE FUNCTION @home@.palisade_commit_durably()')
-			UNION ALL SELECT * FROM unnest(ARRAY[marks, '@home@.palisade_rules']), (VALUES
+				FOR EACH ROW WHEN (current_query() IS NOT NULL) EXECUTE FUNCTION @_commit_durably()')
+			UNION ALL SELECT * FROM unnest(ARRAY[marks, '@_rules']), (VALUES
 				('palisade_rights', 'TRIGGER %I BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s
-					EXECUTE FUNCTION @home@.palisade_check_writer()'),
-				('palisade_copies', 'TRIGGER %I BEFORE INSERT ON %s FOR EACH ROW EXECUTE FUNCTION @home@.palisade_merge_copy()')
+					EXECUTE FUNCTION @_check_writer()'),
+				('palisade_copies', 'TRIGGER %I BEFORE INSERT ON %s FOR EACH ROW EXECUTE FUNCTION @_merge_copy()')
 			) AS for_both
 		) AS wanted(relation, name, definition) LEFT JOIN pg_trigger ON tgrelid = relation AND tgname = name
 		WHERE tgenabled IS DISTINCT FROM 'A'
 	LOOP
-		PERFORM @home@.palisade_lock_tables(ARRAY[needed.relation], 'SHARE ROW EXCLUSIVE');
+		PERFORM @_lock_tables(ARRAY[needed.relation], 'SHARE ROW EXCLUSIVE');
 		IF needed.tgenabled IS NULL THEN
 			EXECUTE 'CREATE ' || format(needed.definition, needed.name, needed.relation);
 		END IF;
@@ -261,22 +261,22 @@ CREATE OR REPLACE FUNCTION @home@.palisade_is_superuser(who name) RETURNS boolea
 $$ SELECT pg_has_role(who, 0::oid, 'USAGE') $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_is_member(who name, role oid) RETURNS boolean LANGUAGE sql STABLE AS $$
-	SELECT pg_get_userbyid(role) = who OR (pg_has_role(who, role, 'USAGE') AND NOT @home@.palisade_is_superuser(who))
+	SELECT pg_get_userbyid(role) = who OR (pg_has_role(who, role, 'USAGE') AND NOT @_is_superuser(who))
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_marks_of(who name) RETURNS regclass
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	marks regclass := '@home@.palisade_marks';
+	marks regclass := '@_marks';
 BEGIN
 	IF who = session_user AND has_table_privilege(who, marks, 'UPDATE') THEN
 		RETURN marks;
 	END IF;
 	RETURN (SELECT c.oid FROM pg_class AS c, pg_roles AS r
-		WHERE relname = 'palisade_marks' AND relnamespace = ANY (@home@.palisade_schemas()) AND rolname = who
+		WHERE relname = 'palisade_marks' AND relnamespace = ANY (@_schemas()) AND rolname = who
 			AND has_any_column_privilege(who, c.oid, 'UPDATE') AND has_table_privilege(relowner, marks, 'UPDATE')
 			AND (rolcanlogin OR NOT has_table_privilege(who, c.oid, 'TRIGGER') OR pg_has_role(who, relowner, 'USAGE')
-				OR @home@.palisade_is_member(session_user, r.oid) OR who <> @home@.palisade_caller())
+				OR @_is_member(session_user, r.oid) OR who <> @_caller())
 		ORDER BY c.oid <> marks LIMIT 1);
 END
 $$;
@@ -284,11 +284,11 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_require_claimer(who name) RETURNS regclass
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	marks regclass := @home@.palisade_marks_of(who);
+	marks regclass := @_marks_of(who);
 BEGIN
 	IF marks IS NULL THEN
 		RAISE insufficient_privilege USING MESSAGE = format('palisade: permission denied, because the role %I may not claim; '
-			'an admin must run: GRANT SELECT, INSERT, UPDATE ON @home@.palisade_marks TO %1$I', who);
+			'an admin must run: GRANT SELECT, INSERT, UPDATE ON @_marks TO %1$I', who);
 	END IF;
 	RETURN marks;
 END
@@ -297,9 +297,9 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_check_writer() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
 	IF TG_TABLE_NAME = 'palisade_rules' THEN
-		PERFORM @home@.palisade_check_owner(TG_RELID::regclass);
+		PERFORM @_check_owner(TG_RELID::regclass);
 	ELSIF current_user <> session_user THEN
-		PERFORM @home@.palisade_require_claimer(current_user);
+		PERFORM @_require_claimer(current_user);
 	END IF;
 	RETURN NULL;
 END
@@ -313,13 +313,13 @@ DECLARE
 BEGIN
 	FOR who IN
 		SELECT rolname FROM pg_roles
-			WHERE rolname = ANY (roles) OR oid IN (SELECT relowner FROM pg_class WHERE oid IN (SELECT @home@.palisade_family(target)))
+			WHERE rolname = ANY (roles) OR oid IN (SELECT relowner FROM pg_class WHERE oid IN (SELECT @_family(target)))
 	LOOP
 		IF NOT has_schema_privilege(who, '@home@'::regnamespace, 'USAGE') THEN
 			EXECUTE format('GRANT USAGE ON SCHEMA @home@ TO %I', who);
 		END IF;
 		FOR marks IN
-			SELECT oid FROM @home@.palisade_relations()
+			SELECT oid FROM @_relations()
 				WHERE relname = 'palisade_marks' AND pg_has_role(relowner, 'USAGE') AND NOT has_table_privilege(who, oid, 'UPDATE')
 		LOOP
 			EXECUTE format('GRANT SELECT, INSERT, UPDATE ON %s TO %I', marks, who);
@@ -337,7 +337,7 @@ DECLARE
 	role oid;
 BEGIN
 	FOR role IN SELECT DISTINCT grantee FROM pg_class, aclexplode(relacl) WHERE oid = target AND grantee <> ALL (kept || relowner) LOOP
-		EXECUTE format('REVOKE ALL ON %s FROM %s CASCADE', target, @home@.palisade_grantee(role));
+		EXECUTE format('REVOKE ALL ON %s FROM %s CASCADE', target, @_grantee(role));
 	END LOOP;
 	EXECUTE format('GRANT SELECT ON %s TO PUBLIC', target);
 END
@@ -345,10 +345,10 @@ $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_revoke_defaults(marks regclass) RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-	SELECT @home@.palisade_revoke_all(marks, ARRAY(
+	SELECT @_revoke_all(marks, ARRAY(
 		SELECT grantee FROM pg_class AS c, aclexplode(relacl), pg_roles AS login
 			WHERE c.oid = marks AND current_setting('palisade.default_privileges', true) IS DISTINCT FROM 'off'
-				AND rolcanlogin AND login.oid <> relowner AND (grantee = 0 OR @home@.palisade_is_member(rolname, grantee))))
+				AND rolcanlogin AND login.oid <> relowner AND (grantee = 0 OR @_is_member(rolname, grantee))))
 $$;
 
 -- ## How the next holder gets past a frozen one
@@ -377,7 +377,7 @@ END
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_may_end_session(who name) RETURNS boolean LANGUAGE sql STABLE AS $$
-	SELECT @home@.palisade_is_superuser(who) OR (NOT @home@.palisade_is_superuser(session_user)
+	SELECT @_is_superuser(who) OR (NOT @_is_superuser(session_user)
 		AND (pg_has_role(who, session_user, 'USAGE') OR pg_has_role(who, 'pg_signal_backend', 'USAGE')))
 $$;
 
@@ -388,11 +388,11 @@ DECLARE
 	answer text := coalesce(current_setting('palisade.has_rivals', true), '');
 BEGIN
 	IF current_setting('idle_in_transaction_session_timeout') <> '0'
-		OR (is_shown AND @home@.palisade_may_end_session(current_user)) THEN
+		OR (is_shown AND @_may_end_session(current_user)) THEN
 		RETURN;
 	END IF;
 	IF is_shown AND left(answer, -1) <> question THEN
-		answer := set_config('palisade.has_rivals', concat(question, @home@.palisade_has_rivals(lock)), false);
+		answer := set_config('palisade.has_rivals', concat(question, @_has_rivals(lock)), false);
 	END IF;
 	IF NOT is_shown OR right(answer, 1) = 't' THEN
 		PERFORM set_config('idle_in_transaction_session_timeout', '30s', true);
@@ -403,19 +403,32 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_has_rivals(lock text) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	named oid[] := ARRAY(SELECT r.oid FROM @home@.palisade_rules JOIN pg_roles AS r ON rolname = ANY (roles)
-		WHERE @home@.palisade_covers(to_jsonb(locks), lock));
+	named oid[] := ARRAY(SELECT r.oid FROM @_rules JOIN pg_roles AS r ON rolname = ANY (roles)
+		WHERE @_covers(to_jsonb(locks), lock));
 BEGIN
-	RETURN EXISTS (SELECT FROM pg_roles WHERE rolcanlogin AND NOT @home@.palisade_may_end_session(rolname) AND CASE
-		WHEN named = '{}' THEN rolname <> current_user AND @home@.palisade_marks_of(rolname) IS NOT NULL
+	RETURN EXISTS (SELECT FROM pg_roles WHERE rolcanlogin AND NOT @_may_end_session(rolname) AND CASE
+		WHEN named = '{}' THEN rolname <> current_user AND @_marks_of(rolname) IS NOT NULL
 		ELSE EXISTS (SELECT FROM unnest(named) AS role WHERE pg_has_role(rolname, role, 'USAGE')) END);
 END
+$$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_longest_wait() RETURNS interval LANGUAGE sql AS $$
+	SELECT (least(timeout, nullif(greatest(statement_timestamp() + timeout - clock_timestamp(), '0'), '0')) - '50 ms') / 2
+		FROM nullif(current_setting('statement_timeout')::interval, '0') AS timeout
+$$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_has_idle_peer(key bigint) RETURNS boolean LANGUAGE sql AS $$
+	SELECT pg_stat_clear_snapshot();
+	SELECT EXISTS (SELECT FROM pg_stat_activity AS peer
+		WHERE usename = session_user AND datname = current_database() AND state = 'idle in transaction'
+			AND state_change < statement_timestamp()
+			AND NOT EXISTS (SELECT FROM pg_locks WHERE pid = peer.pid AND objsubid = 2 AND classid = (key >> 31)::oid))
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_begin_grace(token bigint) RETURNS void LANGUAGE sql AS $$
 	SELECT set_config('palisade.grace_end', CASE WHEN current_setting('palisade.after_release', true) = token::text
 		THEN extract(epoch FROM clock_timestamp() + least('30 s', nullif(current_setting('lock_timeout')::interval, '0') * 2 / 3,
-			nullif(current_setting('statement_timeout')::interval, '0') / 2))::text ELSE '' END, true)
+			@_longest_wait()))::text ELSE '' END, true)
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_grace_left() RETURNS interval LANGUAGE sql AS $$
@@ -425,11 +438,11 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_spares(session int, tag bigint) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
 	second bigint := extract(epoch FROM clock_timestamp());
-	notes pg_catalog.regclass := to_regclass('@home@.palisade_marks_wait');
+	notes pg_catalog.regclass := to_regclass('@_marks_wait');
 	noted bigint := pg_sequence_last_value(notes);
 	waited bigint := second - (noted & 4294967295);
 BEGIN
-	IF @home@.palisade_grace_left() IS NULL
+	IF @_grace_left() IS NULL
 		OR EXISTS (SELECT FROM pg_stat_get_activity(session) WHERE application_name ~ '^palisade:[0-9a-f]+:[0-9]+$') THEN
 		RETURN false;
 	END IF;
@@ -452,13 +465,14 @@ BEGIN
 				+ max(objid::bigint) FILTER (WHERE objsubid = 2 AND classid = low_key::oid) FROM pg_locks
 			WHERE database = (SELECT oid FROM pg_database WHERE datname = current_database()) AND pid <> pg_backend_pid()
 			GROUP BY pid
-			HAVING bool_or(relation IN (SELECT oid FROM @home@.palisade_relations() WHERE relname = 'palisade_marks'))
+			HAVING bool_or(relation IN (SELECT oid FROM @_relations() WHERE relname = 'palisade_marks'))
 	LOOP
 		CONTINUE WHEN (shown < token) IS NOT TRUE;
-		CONTINUE WHEN @home@.palisade_spares(stale, @home@.palisade_tag(low_key::bigint, shown));
+		CONTINUE WHEN @_spares(stale, @_tag(low_key::bigint, shown));
 		BEGIN
-			PERFORM @home@.palisade_require_claimer(@home@.palisade_caller());
+			PERFORM @_require_claimer(@_caller());
 			PERFORM pg_terminate_backend(stale);
+			RETURN NEXT NULL;
 		EXCEPTION WHEN insufficient_privilege THEN
 			RETURN NEXT stale;
 		END;
@@ -469,40 +483,51 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_insist(cluster text, lock text, slot bigint, token bigint, writes_mark boolean)
 RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	key bigint := @home@.palisade_key(cluster, lock, slot);
+	key bigint := @_key(cluster, lock, slot);
 	callers_timeout text := current_setting('lock_timeout');
 	patience interval := nullif(callers_timeout::interval, '0');
 	began timestamptz := clock_timestamp();
-	wait interval := least('1 s', patience, nullif(current_setting('statement_timeout')::interval, '0') / 2);
+	idle_timeout interval := nullif(current_setting('idle_in_transaction_session_timeout')::interval, '0');
+	idle_end timestamptz := began + greatest(idle_timeout / 2, idle_timeout - '1 s');
+	wait interval := least('1 s', CASE WHEN writes_mark THEN patience * 2 / 3 ELSE patience END, idle_end - began);
 	rounds int := 0;
+	extra interval := '0';
+	waited interval;
 	stale int;
 BEGIN
 	LOOP
-		EXIT WHEN writes_mark AND @home@.palisade_mark(cluster, lock, slot) >= token;
+		EXIT WHEN writes_mark AND @_mark(cluster, lock, slot) >= token;
 		BEGIN
+			wait := least(wait, @_longest_wait());
 			PERFORM set_config('lock_timeout', greatest(1, extract(epoch FROM wait) * 1000)::int::text, true);
 			IF writes_mark THEN
-				PERFORM @home@.palisade_write_mark(cluster, lock, slot, token, false);
+				PERFORM @_write_mark(cluster, lock, slot, token, false);
 			ELSE
 				PERFORM pg_advisory_xact_lock(key);
 			END IF;
 			PERFORM set_config('lock_timeout', callers_timeout, true);
 			RETURN;
 		EXCEPTION WHEN lock_not_available THEN
-			FOR stale IN SELECT @home@.palisade_end_stale(NULL::regclass, (key >> 31)::int, (key & 2147483647)::int, token) LOOP
+			waited := clock_timestamp() - began;
+			IF began + waited >= idle_end THEN
+				PERFORM set_config('palisade.grace_end', '', true) WHERE @_has_idle_peer(key);
+				idle_end := NULL;
+			END IF;
+			FOR stale IN SELECT @_end_stale(NULL::regclass, (key >> 31)::int, (key & 2147483647)::int, token) LOOP
 				BEGIN
 					PERFORM pg_terminate_backend(stale);
+					extra := '1 s';
 				EXCEPTION WHEN insufficient_privilege THEN
 					RAISE WARNING 'palisade: waiting for process %, which has a stale token; this role may not end it', stale;
 				END;
 			END LOOP;
-			IF clock_timestamp() - began >= patience THEN
+			IF waited >= least(patience + extra, nullif(current_setting('statement_timeout')::interval, '0')) THEN
 				RAISE;
 			END IF;
 		END;
 		rounds := rounds + 1;
 		wait := CASE WHEN rounds <= 3 THEN '200 ms' ELSE current_setting('deadlock_timeout')::interval + '1 s' END;
-		wait := least(wait, began + patience - clock_timestamp(), @home@.palisade_grace_left());
+		wait := least(wait, least(began + patience + extra, idle_end) - clock_timestamp(), @_grace_left());
 	END LOOP;
 END
 $$;
@@ -514,8 +539,8 @@ DECLARE
 	name text;
 	version int := current_setting('server_version_num');
 BEGIN
-	FOR name IN SELECT '@home@.palisade_marks_' || unnest('{pace, wait}'::text[])
-		UNION ALL SELECT format('@home@.palisade_marks_%s_%s', kind, place)
+	FOR name IN SELECT '@_marks_' || unnest('{pace, wait}'::text[])
+		UNION ALL SELECT format('@_marks_%s_%s', kind, place)
 		FROM unnest('{by_id, by_token, closed}'::text[]) AS kind, generate_series(0, 15) AS place
 	LOOP
 		IF to_regclass(name) IS NULL THEN
@@ -528,26 +553,26 @@ $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_sequences(kind text) RETURNS regclass[]
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
-	SELECT ('[0:15]=' || array_agg(format('@home@.palisade_marks_%s_%s', kind, place))::text)::regclass[] FROM generate_series(0, 15) AS place
+	SELECT ('[0:15]=' || array_agg(format('@_marks_%s_%s', kind, place))::text)::regclass[] FROM generate_series(0, 15) AS place
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_sharers(kind text, key bigint) RETURNS regclass LANGUAGE sql IMMUTABLE AS
-$$ SELECT (@home@.palisade_sequences(kind))[key OPERATOR(pg_catalog.&) 15] $$;
+$$ SELECT (@_sequences(kind))[key OPERATOR(pg_catalog.&) 15] $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_tag(key bigint, token bigint) RETURNS bigint LANGUAGE sql IMMUTABLE AS
 $$ SELECT (key # (token << 4)) & 2147483647 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_closed() RETURNS TABLE (place regclass, tag bigint, closer bigint, age bigint) LANGUAGE sql AS $$
 	SELECT place, closed >> 32, now - age, age
-		FROM unnest(@home@.palisade_sequences('closed')) AS place, nullif(pg_sequence_last_value(place), 0) AS closed,
+		FROM unnest(@_sequences('closed')) AS place, nullif(pg_sequence_last_value(place), 0) AS closed,
 			txid_snapshot_xmax(txid_current_snapshot()) AS now, int8shr((now - closed) << 32, 32) AS age
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_is_closed(key bigint, token bigint) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-	IF pg_sequence_last_value(@home@.palisade_sharers('by_token', key)) < 0 THEN
-		RETURN EXISTS (SELECT FROM @home@.palisade_closed() WHERE tag = @home@.palisade_tag(key, token));
+	IF pg_sequence_last_value(@_sharers('by_token', key)) < 0 THEN
+		RETURN EXISTS (SELECT FROM @_closed() WHERE tag = @_tag(key, token));
 	END IF;
 	RETURN false;
 END
@@ -556,10 +581,10 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_next_bound() RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
 	second bigint := extract(epoch FROM clock_timestamp());
-	pace bigint := pg_sequence_last_value('@home@.palisade_marks_pace');
+	pace bigint := pg_sequence_last_value('@_marks_pace');
 	moves bigint := CASE WHEN second - (pace >> 8) <= 1 THEN least((pace & 255) + 1, 64) ELSE 0 END;
 BEGIN
-	PERFORM setval('@home@.palisade_marks_pace', (second << 8) + moves);
+	PERFORM setval('@_marks_pace', (second << 8) + moves);
 	RETURN txid_current() + CASE WHEN moves = 64 THEN 256 ELSE 0 END;
 END
 $$;
@@ -567,34 +592,34 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_note_sharer(kind text, key bigint, token bigint) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	sharers regclass := @home@.palisade_sharers(kind, key);
+	sharers regclass := @_sharers(kind, key);
 	bound bigint;
 	has_closed boolean;
 BEGIN
 	PERFORM pg_advisory_xact_lock(hashtextextended('palisade_sharers', 0));
 	bound := pg_sequence_last_value(sharers);
 	IF bound < 0 THEN
-		PERFORM setval(place, 0) FROM @home@.palisade_closed() WHERE abs(age) > 1000000;
-		has_closed := EXISTS (SELECT FROM @home@.palisade_closed() WHERE tag & 15 = key & 15);
+		PERFORM setval(place, 0) FROM @_closed() WHERE abs(age) > 1000000;
+		has_closed := EXISTS (SELECT FROM @_closed() WHERE tag & 15 = key & 15);
 	END IF;
-	bound := greatest(abs(bound), CASE kind WHEN 'by_id' THEN @home@.palisade_next_bound() ELSE token END);
+	bound := greatest(abs(bound), CASE kind WHEN 'by_id' THEN @_next_bound() ELSE token END);
 	PERFORM setval(sharers, CASE WHEN has_closed THEN -bound ELSE bound END);
 	RAISE SQLSTATE 'PF200';
 EXCEPTION WHEN SQLSTATE 'PF200' THEN
-	RETURN NOT @home@.palisade_is_closed(key, token);
+	RETURN NOT @_is_closed(key, token);
 END
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_close(key bigint, token bigint) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-	IF @home@.palisade_marks_of(@home@.palisade_caller()) IS NOT NULL THEN
+	IF @_marks_of(@_caller()) IS NOT NULL THEN
 		PERFORM pg_advisory_xact_lock(hashtextextended('palisade_sharers', 0));
-		IF NOT @home@.palisade_is_closed(key, token) THEN
+		IF NOT @_is_closed(key, token) THEN
 			PERFORM setval(sharers, -greatest(abs(pg_sequence_last_value(sharers)), 1))
-				FROM unnest('{by_id, by_token}'::text[]) AS kind, @home@.palisade_sharers(kind, key) AS sharers;
-			PERFORM setval(place, (@home@.palisade_tag(key, token) << 32) + (txid_current() & 4294967295))
-				FROM (SELECT place FROM @home@.palisade_closed() ORDER BY closer NULLS FIRST LIMIT 1) AS oldest;
+				FROM unnest('{by_id, by_token}'::text[]) AS kind, @_sharers(kind, key) AS sharers;
+			PERFORM setval(place, (@_tag(key, token) << 32) + (txid_current() & 4294967295))
+				FROM (SELECT place FROM @_closed() ORDER BY closer NULLS FIRST LIMIT 1) AS oldest;
 		END IF;
 	END IF;
 	RAISE SQLSTATE 'PF200';
@@ -605,8 +630,8 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_reopen(key bigint, token bigint) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-	IF @home@.palisade_is_closed(key, token) THEN
-		PERFORM setval(place, 0) FROM @home@.palisade_closed() WHERE tag = @home@.palisade_tag(key, token);
+	IF @_is_closed(key, token) THEN
+		PERFORM setval(place, 0) FROM @_closed() WHERE tag = @_tag(key, token);
 	END IF;
 END
 $$;
@@ -615,11 +640,11 @@ CREATE OR REPLACE FUNCTION @home@.palisade_may_miss_writes(key bigint, earlier b
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	seen txid_snapshot := txid_current_snapshot();
-	bound bigint := CASE WHEN abs(pg_sequence_last_value(@home@.palisade_sharers('by_token', key))) >= earlier THEN 1::bigint << 62
-		ELSE abs(pg_sequence_last_value(@home@.palisade_sharers('by_id', key))) END;
+	bound bigint := CASE WHEN abs(pg_sequence_last_value(@_sharers('by_token', key))) >= earlier THEN 1::bigint << 62
+		ELSE abs(pg_sequence_last_value(@_sharers('by_id', key))) END;
 BEGIN
-	IF EXISTS (SELECT FROM @home@.palisade_closed()
-		WHERE tag = @home@.palisade_tag(key, earlier) AND closer <> txid_current() AND txid_visible_in_snapshot(closer, seen)) THEN
+	IF EXISTS (SELECT FROM @_closed()
+		WHERE tag = @_tag(key, earlier) AND closer <> txid_current() AND txid_visible_in_snapshot(closer, seen)) THEN
 		RETURN false;
 	END IF;
 	RETURN EXISTS (
@@ -640,7 +665,7 @@ DECLARE
 	behind bigint[] := nullif(current_setting('palisade.behind', true), '');
 BEGIN
 	IF behind IS NOT NULL THEN
-		PERFORM @home@.palisade_close(behind[1], behind[2]);
+		PERFORM @_close(behind[1], behind[2]);
 		RAISE serialization_failure
 			USING MESSAGE = 'palisade: the snapshot of this transaction may lack the last write of an earlier holder; repeat the transaction',
 			HINT = 'To avoid this, call palisade_claim in a transaction of its own first.';
@@ -651,51 +676,51 @@ $$;
 -- ## Raises a mark
 
 CREATE OR REPLACE FUNCTION @home@.palisade_claim(cluster text, lock text, slot bigint, token bigint, floor bigint DEFAULT NULL)
-RETURNS bigint LANGUAGE sql AS $$ SELECT @home@.palisade_raise(cluster, lock, slot, token, floor, false) $$;
+RETURNS bigint LANGUAGE sql AS $$ SELECT @_raise(cluster, lock, slot, token, floor, false) $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_admit(cluster text, lock text, slot bigint, token bigint, floor bigint DEFAULT NULL)
-RETURNS bigint LANGUAGE sql AS $$ SELECT @home@.palisade_raise(cluster, lock, slot, token, floor, true) $$;
+RETURNS bigint LANGUAGE sql AS $$ SELECT @_raise(cluster, lock, slot, token, floor, true) $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_raise(
 	of_cluster text, of_lock text, of_slot bigint, token bigint, floor bigint, writes boolean
 ) RETURNS bigint LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	known bigint := @home@.palisade_mark(of_cluster, of_lock, of_slot);
-	key bigint := @home@.palisade_key(of_cluster, of_lock, of_slot);
+	known bigint := @_mark(of_cluster, of_lock, of_slot);
+	key bigint := @_key(of_cluster, of_lock, of_slot);
 BEGIN
-	PERFORM @home@.palisade_check_tokens(token, floor);
-	PERFORM @home@.palisade_check_settings() WHERE @home@.palisade_is_private(of_cluster) IS NOT TRUE;
-	IF known = token AND @home@.palisade_is_closed(key, token) THEN
+	PERFORM @_check_tokens(token, floor);
+	PERFORM @_check_settings() WHERE @_is_private(of_cluster) IS NOT TRUE;
+	IF known = token AND @_is_closed(key, token) THEN
 		known := token + 1;
 	ELSIF token >= greatest(known, floor, 1) THEN
-		PERFORM @home@.palisade_limit_idle_time(of_lock, @home@.palisade_show_token(key, token));
+		PERFORM @_limit_idle_time(of_lock, @_show_token(key, token));
 		IF known IS DISTINCT FROM token THEN
-			PERFORM @home@.palisade_begin_grace(token);
-			PERFORM @home@.palisade_insist(of_cluster, of_lock, of_slot, token, true);
+			PERFORM @_begin_grace(token);
+			PERFORM @_insist(of_cluster, of_lock, of_slot, token, true);
 		END IF;
 		IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
 			IF known < token AND (current_setting('palisade.behind', true) <> '') IS NOT TRUE
-				AND @home@.palisade_may_miss_writes(key, known) THEN
-				PERFORM set_config('palisade.behind', ARRAY[key, known, @home@.palisade_count_scans()]::text, true);
+				AND @_may_miss_writes(key, known) THEN
+				PERFORM set_config('palisade.behind', ARRAY[key, known, @_count_scans()]::text, true);
 			END IF;
-			PERFORM @home@.palisade_check_snapshot() WHERE writes OR current_setting('palisade.is_immediate', true) = 'on';
+			PERFORM @_check_snapshot() WHERE writes OR current_setting('palisade.is_immediate', true) = 'on';
 		END IF;
-		IF NOT writes AND @home@.palisade_has_claimed(of_cluster, of_lock, of_slot, token) THEN
+		IF NOT writes AND @_has_claimed(of_cluster, of_lock, of_slot, token) THEN
 			RETURN token;
-		ELSIF @home@.palisade_write_mark(of_cluster, of_lock, of_slot, token, writes) THEN
-			PERFORM @home@.palisade_remember(of_cluster, of_lock, of_slot, token) WHERE writes;
+		ELSIF @_write_mark(of_cluster, of_lock, of_slot, token, writes) THEN
+			PERFORM @_remember(of_cluster, of_lock, of_slot, token) WHERE writes;
 			RETURN token;
 		END IF;
-		known := @home@.palisade_mark(of_cluster, of_lock, of_slot);
+		known := @_mark(of_cluster, of_lock, of_slot);
 	END IF;
-	PERFORM @home@.palisade_reject(of_lock, of_slot, token, greatest(known, floor));
+	PERFORM @_reject(of_lock, of_slot, token, greatest(known, floor));
 END
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_mark(of_cluster text, of_lock text, of_slot bigint) RETURNS bigint
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-	RETURN (SELECT mark FROM @home@.palisade_marks WHERE cluster = of_cluster AND lock = of_lock AND slot = of_slot);
+	RETURN (SELECT mark FROM @_marks WHERE cluster = of_cluster AND lock = of_lock AND slot = of_slot);
 END
 $$;
 
@@ -706,7 +731,7 @@ DECLARE
 BEGIN
 	EXECUTE format('INSERT INTO %s AS m (cluster, lock, slot, mark, admitted) VALUES ($1, $2, $3, $4, $5)
 			ON CONFLICT (cluster, lock, slot) DO UPDATE SET mark = $4, admitted = coalesce($5, m.admitted)
-			WHERE m.mark < $4 OR (m.mark = $4 AND $5 IS NOT NULL) RETURNING mark', @home@.palisade_require_claimer(current_user))
+			WHERE m.mark < $4 OR (m.mark = $4 AND $5 IS NOT NULL) RETURNING mark', @_require_claimer(current_user))
 		INTO written USING cluster, lock, slot, token, CASE WHEN admits THEN pg_current_xact_id() END;
 	RETURN written IS NOT NULL;
 END
@@ -721,7 +746,7 @@ BEGIN
 		PERFORM set_config('synchronous_commit', 'on', true);
 	END IF;
 	BEGIN
-		SELECT mark INTO known FROM @home@.palisade_marks WHERE cluster = of_cluster AND lock = of_lock AND slot = of_slot FOR SHARE;
+		SELECT mark INTO known FROM @_marks WHERE cluster = of_cluster AND lock = of_lock AND slot = of_slot FOR SHARE;
 		RAISE SQLSTATE 'PF200';
 	EXCEPTION WHEN SQLSTATE 'PF200' THEN
 		RETURN known IS NOT DISTINCT FROM token;
@@ -734,18 +759,18 @@ DECLARE
 	target record := coalesce(OLD, NEW);
 	locked int := coalesce(nullif(current_setting('palisade.locked', true), ''), '0');
 	is_change boolean := CASE TG_OP
-		WHEN 'INSERT' THEN NEW.mark > @home@.palisade_mark(NEW.cluster, NEW.lock, NEW.slot)
+		WHEN 'INSERT' THEN NEW.mark > @_mark(NEW.cluster, NEW.lock, NEW.slot)
 		ELSE (OLD.cluster, OLD.lock, OLD.slot, OLD.mark) IS DISTINCT FROM (NEW.cluster, NEW.lock, NEW.slot, NEW.mark) END;
 BEGIN
 	IF is_change AND locked <= 1000 THEN
 		IF locked = 1000 THEN
-			EXECUTE format('LOCK TABLE %s', @home@.palisade_require_claimer(current_user));
-		ELSIF NOT pg_try_advisory_xact_lock(@home@.palisade_key(target.cluster, target.lock, target.slot)) THEN
-			PERFORM @home@.palisade_insist(target.cluster, target.lock, target.slot, NEW.mark, false);
+			EXECUTE format('LOCK TABLE %s', @_require_claimer(current_user));
+		ELSIF NOT pg_try_advisory_xact_lock(@_key(target.cluster, target.lock, target.slot)) THEN
+			PERFORM @_insist(target.cluster, target.lock, target.slot, NEW.mark, false);
 		END IF;
 		PERFORM set_config('palisade.locked', (locked + 1)::text, true) WHERE TG_OP <> 'INSERT';
 		IF TG_OP = 'DELETE' THEN
-			PERFORM @home@.palisade_reopen(@home@.palisade_key(OLD.cluster, OLD.lock, OLD.slot), OLD.mark);
+			PERFORM @_reopen(@_key(OLD.cluster, OLD.lock, OLD.slot), OLD.mark);
 		END IF;
 	END IF;
 	RETURN coalesce(NEW, OLD);
@@ -758,11 +783,11 @@ BEGIN
 		PERFORM set_config('synchronous_commit', 'on', true);
 	END IF;
 	IF current_setting('palisade.behind', true) <> '' THEN
-		PERFORM @home@.palisade_check_snapshot() WHERE current_query() ~* 'SET[[:space:]]+CONSTRAINTS'
-			OR (@home@.palisade_count_scans() = (current_setting('palisade.behind')::bigint[])[3]) IS NOT TRUE;
+		PERFORM @_check_snapshot() WHERE current_query() ~* 'SET[[:space:]]+CONSTRAINTS'
+			OR (@_count_scans() = (current_setting('palisade.behind')::bigint[])[3]) IS NOT TRUE;
 	END IF;
 	IF NEW.mark <> OLD.mark THEN
-		PERFORM @home@.palisade_reopen(@home@.palisade_key(OLD.cluster, OLD.lock, OLD.slot), OLD.mark),
+		PERFORM @_reopen(@_key(OLD.cluster, OLD.lock, OLD.slot), OLD.mark),
 			set_config('palisade.is_immediate', 'on', true);
 	END IF;
 	RETURN NULL;
@@ -772,19 +797,19 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_allows_fsync_off() RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 	SELECT current_setting('palisade.allow_fsync_off', true) IS NOT DISTINCT FROM 'on'
-		OR EXISTS (SELECT FROM @home@.palisade_rules WHERE allows_fsync_off)
+		OR EXISTS (SELECT FROM @_rules WHERE allows_fsync_off)
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_check_settings() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	persistence "char" := (
 		SELECT relpersistence FROM pg_class AS c JOIN pg_trigger ON tgrelid = c.oid
-			WHERE relname = 'palisade_marks' AND tgfoid = '@home@.palisade_lock_change()'::regprocedure
+			WHERE relname = 'palisade_marks' AND tgfoid = '@_lock_change()'::regprocedure
 				AND (tgenabled = 'A' OR (tgenabled = 'O' AND current_setting('session_replication_role') <> 'replica'))
 			ORDER BY c.oid LIMIT 1);
 	unsafe text := CASE
 		WHEN current_setting('synchronous_commit') = 'off' THEN 'synchronous_commit is off'
-		WHEN current_setting('fsync') = 'off' AND NOT @home@.palisade_allows_fsync_off() THEN 'fsync is off'
+		WHEN current_setting('fsync') = 'off' AND NOT @_allows_fsync_off() THEN 'fsync is off'
 		WHEN persistence <> 'p' THEN 'the table palisade_marks is UNLOGGED'
 	END;
 BEGIN
@@ -814,34 +839,34 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_hold_mark(of_cluster text, of_lock text, of_slot bigint, token bigint) RETURNS bigint
 LANGUAGE plpgsql AS $$
 DECLARE
-	key bigint := @home@.palisade_key(of_cluster, of_lock, of_slot);
-	is_locked boolean := @home@.palisade_show_token(key, token) AND pg_advisory_xact_lock_shared(key) IS NOT NULL;
+	key bigint := @_key(of_cluster, of_lock, of_slot);
+	is_locked boolean := @_show_token(key, token) AND pg_advisory_xact_lock_shared(key) IS NOT NULL;
 	known bigint;
 	trace pg_catalog.text;
 BEGIN
-	SELECT mark INTO known FROM @home@.palisade_marks WHERE cluster = of_cluster AND lock = of_lock AND slot = of_slot;
-	IF NOT (is_locked AND @home@.palisade_is_superuser(current_user)) THEN
-		PERFORM @home@.palisade_limit_idle_time(of_lock, is_locked) WHERE known = token;
+	SELECT mark INTO known FROM @_marks WHERE cluster = of_cluster AND lock = of_lock AND slot = of_slot;
+	IF NOT (is_locked AND @_is_superuser(current_user)) THEN
+		PERFORM @_limit_idle_time(of_lock, is_locked) WHERE known = token;
 	END IF;
 	IF is_locked AND current_setting('transaction_isolation') = 'read committed' THEN
-		IF pg_sequence_last_value(@home@.palisade_sharers('by_token', key)) >= token THEN
+		IF pg_sequence_last_value(@_sharers('by_token', key)) >= token THEN
 			RETURN known;
 		END IF;
 		trace := 'by_token';
 	ELSE
 		IF known = token THEN
-			SELECT mark INTO known FROM @home@.palisade_marks
+			SELECT mark INTO known FROM @_marks
 				WHERE cluster = of_cluster AND lock = of_lock AND slot = of_slot FOR SHARE;
 		END IF;
 		IF current_setting('palisade.behind', true) <> '' THEN
-			PERFORM @home@.palisade_check_snapshot();
-		ELSIF pg_sequence_last_value(@home@.palisade_sharers('by_id', key)) >= txid_current_if_assigned() THEN
+			PERFORM @_check_snapshot();
+		ELSIF pg_sequence_last_value(@_sharers('by_id', key)) >= txid_current_if_assigned() THEN
 			RETURN known;
 		END IF;
 		trace := 'by_id';
 	END IF;
 	IF known = token AND current_setting('transaction_read_only') = 'off' THEN
-		RETURN CASE WHEN @home@.palisade_note_sharer(trace, key, token) THEN known ELSE token + 1 END;
+		RETURN CASE WHEN @_note_sharer(trace, key, token) THEN known ELSE token + 1 END;
 	END IF;
 	RETURN known;
 END
@@ -850,14 +875,14 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_share(cluster text, lock text, slot bigint, token bigint, floor bigint DEFAULT NULL)
 RETURNS bigint LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	known bigint := CASE WHEN token BETWEEN 1 AND 9007199254740991 THEN @home@.palisade_hold_mark(cluster, lock, slot, token) END;
+	known bigint := CASE WHEN token BETWEEN 1 AND 9007199254740991 THEN @_hold_mark(cluster, lock, slot, token) END;
 BEGIN
 	IF token = known AND (floor IS NULL OR floor BETWEEN 0 AND token) THEN
-		RETURN @home@.palisade_remember(cluster, lock, slot, token);
+		RETURN @_remember(cluster, lock, slot, token);
 	END IF;
-	PERFORM @home@.palisade_check_tokens(token, floor);
+	PERFORM @_check_tokens(token, floor);
 	IF token < greatest(known, floor) THEN
-		PERFORM @home@.palisade_reject(lock, slot, token, greatest(known, floor));
+		PERFORM @_reject(lock, slot, token, greatest(known, floor));
 	END IF;
 	RAISE EXCEPTION 'palisade: the token % of % (slot %) has not claimed in this database; call palisade_claim and commit first',
 		token, lock, slot USING ERRCODE = 'PF428', HINT = 'With `palisade lock`, name each further database with --fence-also.';
@@ -913,17 +938,17 @@ BEGIN
 		parts := string_to_array(hold, ':');
 		lock := convert_from(decode(parts[4], 'hex'), 'UTF8');
 		token := parts[3];
-		known := @home@.palisade_hold_mark(parts[1], lock, parts[2]::bigint, token);
+		known := @_hold_mark(parts[1], lock, parts[2]::bigint, token);
 		IF token < known THEN
-			PERFORM @home@.palisade_reject_connection(parts[1], lock, parts[2]::bigint, token, known);
-		ELSIF parts[1] = rule->>'cluster' AND (jsonb_exists(rule->'locks', lock) OR @home@.palisade_covers(rule->'locks', lock)) THEN
+			PERFORM @_reject_connection(parts[1], lock, parts[2]::bigint, token, known);
+		ELSIF parts[1] = rule->>'cluster' AND (jsonb_exists(rule->'locks', lock) OR @_covers(rule->'locks', lock)) THEN
 			IF token IS DISTINCT FROM known THEN
-				PERFORM @home@.palisade_share(parts[1], lock, parts[2]::bigint, token, NULL::bigint);
+				PERFORM @_share(parts[1], lock, parts[2]::bigint, token, NULL::bigint);
 			END IF;
 			accepted := greatest(accepted, token);
 		END IF;
 	END LOOP;
-	RETURN coalesce(accepted, @home@.palisade_own_token(rule));
+	RETURN coalesce(accepted, @_own_token(rule));
 END
 $$;
 
@@ -937,16 +962,16 @@ BEGIN
 	FOREACH hold IN ARRAY string_to_array(coalesce(current_setting('palisade.shared', true), ''), ',') LOOP
 		parts := string_to_array(hold, ':');
 		name := convert_from(decode(parts[4], 'hex'), 'UTF8');
-		IF parts[1] = rule->>'cluster' AND (jsonb_exists(rule->'locks', name) OR @home@.palisade_covers(rule->'locks', name)) THEN
+		IF parts[1] = rule->>'cluster' AND (jsonb_exists(rule->'locks', name) OR @_covers(rule->'locks', name)) THEN
 			IF parts[5] IS DISTINCT FROM '@home@' THEN
-				PERFORM @home@.palisade_share(parts[1], name, parts[2]::bigint, parts[3]::bigint, NULL::bigint);
+				PERFORM @_share(parts[1], name, parts[2]::bigint, parts[3]::bigint, NULL::bigint);
 			END IF;
 			accepted := greatest(accepted, parts[3]::bigint);
 		END IF;
 	END LOOP;
 	IF accepted IS NULL AND pg_current_xact_id_if_assigned() IS NOT NULL THEN
-		SELECT max(mark) INTO accepted FROM @home@.palisade_marks
-			WHERE cluster = rule->>'cluster' AND lock = ANY (@home@.palisade_texts(rule->'locks'))
+		SELECT max(mark) INTO accepted FROM @_marks
+			WHERE cluster = rule->>'cluster' AND lock = ANY (@_texts(rule->'locks'))
 				AND admitted = pg_current_xact_id_if_assigned();
 	END IF;
 	RETURN accepted;
@@ -975,12 +1000,12 @@ BEGIN
 				AND pg_catalog.pg_try_advisory_xact_lock_shared(numbers[4]::int, numbers[5]::int)
 				AND pg_catalog.pg_try_advisory_xact_lock_shared(numbers[6]::int, numbers[7]::int)
 				AND pg_catalog.pg_try_advisory_xact_lock_shared(numbers[3]));
-			SELECT mark INTO known FROM @home@.palisade_marks
+			SELECT mark INTO known FROM @_marks
 				WHERE cluster OPERATOR(pg_catalog.=) pg_catalog.current_setting('palisade.cluster')
 					AND lock OPERATOR(pg_catalog.=) pg_catalog.current_setting('palisade.lock')
 					AND slot OPERATOR(pg_catalog.=) numbers[1];
 			EXIT shortcut WHEN (pg_catalog.int8eq(known, numbers[2]) AND pg_catalog.int8ge(
-				pg_catalog.pg_sequence_last_value(@home@.palisade_sharers('by_token', numbers[3])), known)) IS NOT TRUE;
+				pg_catalog.pg_sequence_last_value(@_sharers('by_token', numbers[3])), known)) IS NOT TRUE;
 		ELSE
 			EXIT shortcut WHEN TG_ARGV[2] IS NULL OR pg_catalog.textne(pg_catalog.set_config('palisade.hold', NULL, true), '');
 			FOREACH job IN ARRAY TG_ARGV[2:] LOOP
@@ -1003,10 +1028,10 @@ BEGIN
 		pg_catalog.concat(key, pg_catalog.current_setting('palisade.shared', true), ';'))::boolean
 		AND pg_catalog.int4eq(pg_catalog.pg_trigger_depth(), 1) THEN
 		counter := pg_catalog.to_regclass(pg_catalog.current_setting(pg_catalog.concat('palisade.counter_', pg_catalog.btrim(TG_ARGV[1], '/-'))));
-		passed := pg_catalog.set_config('palisade.passed', pg_catalog.textcat(passed, key), @home@.palisade_count_one(counter));
+		passed := pg_catalog.set_config('palisade.passed', pg_catalog.textcat(passed, key), @_count_one(counter));
 		RETURN NEW;
 	END IF;
-	passed := @home@.palisade_check_write(TG_RELID, TG_TABLE_NAME, TG_LEVEL, TG_OP, TG_ARGV[0]);
+	passed := @_check_write(TG_RELID, TG_TABLE_NAME, TG_LEVEL, TG_OP, TG_ARGV[0]);
 	RETURN coalesce(NEW, OLD);
 END
 $$;
@@ -1017,22 +1042,22 @@ $$ SELECT concat('/', hashtextextended(rule, 0), '/') $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_check_write(target oid, name name, level text, operation text, rule text) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	key text := '/@home@' || @home@.palisade_rule_key(rule) || current_setting('role') || '/';
+	key text := '/@home@' || @_rule_key(rule) || current_setting('role') || '/';
 	passed text := coalesce(current_setting('palisade.passed', true), '');
 BEGIN
 	IF strpos(passed, key) > 0 THEN
 		RETURN passed;
 	ELSIF strpos(rule, '"cluster": "7e577e577e577e57') > 0 AND rule::jsonb->'reports' IS NULL THEN
-		RETURN set_config('palisade.passed', passed || @home@.palisade_check_test_write(target, name, level, operation, rule::jsonb), true);
-	ELSIF @home@.palisade_token_for(rule::jsonb) IS NULL THEN
-		IF level = 'STATEMENT' AND @home@.palisade_may_be_cascade(target, operation) THEN
+		RETURN set_config('palisade.passed', passed || @_check_test_write(target, name, level, operation, rule::jsonb), true);
+	ELSIF @_token_for(rule::jsonb) IS NULL THEN
+		IF level = 'STATEMENT' AND @_may_be_cascade(target, operation) THEN
 			RETURN passed;
 		END IF;
-		PERFORM @home@.palisade_check_rule(name::text, rule::jsonb);
+		PERFORM @_check_rule(name::text, rule::jsonb);
 	ELSIF current_setting('palisade.hold') = '' THEN
-		PERFORM @home@.palisade_note_accepted(rule::jsonb, key);
+		PERFORM @_note_accepted(rule::jsonb, key);
 	ELSIF (strpos(current_setting('palisade.tried', true), key) > 0) IS NOT TRUE THEN
-		PERFORM @home@.palisade_prepare_shortcut(rule::jsonb, key);
+		PERFORM @_prepare_shortcut(rule::jsonb, key);
 	END IF;
 	RETURN set_config('palisade.passed', passed || key, true);
 END
@@ -1042,9 +1067,9 @@ CREATE OR REPLACE FUNCTION @home@.palisade_note_accepted(rule jsonb, rule_key te
 BEGIN
 	PERFORM set_config('palisade.accepted',
 			left(concat(rule_key, shared, ';@home@;', current_setting('palisade.accepted', true)), 2000), false)
-		FROM current_setting('palisade.shared', true) AS shared, @home@.palisade_holds(shared)
+		FROM current_setting('palisade.shared', true) AS shared, @_holds(shared)
 		WHERE strpos(shared, ',') = 0 AND split_part(shared, ':', 5) = '@home@'
-			AND cluster = rule->>'cluster' AND @home@.palisade_covers(rule->'locks', lock);
+			AND cluster = rule->>'cluster' AND @_covers(rule->'locks', lock);
 END
 $$;
 
@@ -1056,11 +1081,11 @@ BEGIN
 			set_config('palisade.numbers',
 				ARRAY[slot, token, key, key >> 31, token >> 31, key & 2147483647, token & 2147483647]::text, false),
 			set_config('palisade.short', concat(current_setting('palisade.short', true), rule_key), false)
-		FROM set_config('palisade.hold', NULL, true) AS holds, @home@.palisade_holds(holds), @home@.palisade_key(cluster, lock, slot) AS key
-		WHERE strpos(holds, ',') = 0 AND cluster = rule->>'cluster' AND @home@.palisade_covers(rule->'locks', lock)
-			AND has_table_privilege('public', '@home@.palisade_marks', 'SELECT')
-			AND has_sequence_privilege('public', @home@.palisade_sharers('by_token', key), 'SELECT')
-			AND (@home@.palisade_may_end_session(current_user) OR NOT @home@.palisade_has_rivals(lock));
+		FROM set_config('palisade.hold', NULL, true) AS holds, @_holds(holds), @_key(cluster, lock, slot) AS key
+		WHERE strpos(holds, ',') = 0 AND cluster = rule->>'cluster' AND @_covers(rule->'locks', lock)
+			AND has_table_privilege('public', '@_marks', 'SELECT')
+			AND has_sequence_privilege('public', @_sharers('by_token', key), 'SELECT')
+			AND (@_may_end_session(current_user) OR NOT @_has_rivals(lock));
 END
 $$;
 
@@ -1083,8 +1108,8 @@ BEGIN
 	END IF;
 	RETURN rule->'roles' <> '[]' AND NOT EXISTS (
 		SELECT FROM jsonb_array_elements_text(rule->'roles') AS named, CAST(to_regrole(quote_ident(named)) AS oid) AS job
-			WHERE CASE WHEN job IS NULL THEN NOT @home@.palisade_is_test_database(rule->>'cluster')
-				ELSE @home@.palisade_is_member(session_user, job) OR @home@.palisade_is_member(@home@.palisade_caller(), job) END);
+			WHERE CASE WHEN job IS NULL THEN NOT @_is_test_database(rule->>'cluster')
+				ELSE @_is_member(session_user, job) OR @_is_member(@_caller(), job) END);
 END
 $$;
 
@@ -1093,19 +1118,19 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	lost text;
 BEGIN
-	IF @home@.palisade_token_for(rule) IS NOT NULL OR @home@.palisade_is_exempt(rule) THEN
+	IF @_token_for(rule) IS NOT NULL OR @_is_exempt(rule) THEN
 		RETURN;
 	ELSIF rule->'reports' IS NOT NULL THEN
-		PERFORM @home@.palisade_count(target, rule);
+		PERFORM @_count(target, rule);
 		RETURN;
 	END IF;
 	lost := (SELECT min(named) FROM jsonb_array_elements_text(rule->'roles') AS named WHERE to_regrole(quote_ident(named)) IS NULL);
-	IF lost IS NOT NULL AND NOT @home@.palisade_is_private(rule->>'cluster') THEN
+	IF lost IS NOT NULL AND NOT @_is_private(rule->>'cluster') THEN
 		RAISE EXCEPTION 'palisade: writing to % requires the lock % from all roles, because the role % of its rule does not exist; %',
-			target, array_to_string(@home@.palisade_texts(rule->'locks'), ' or '), quote_ident(lost),
+			target, array_to_string(@_texts(rule->'locks'), ' or '), quote_ident(lost),
 			'create that role, or run `palisade fence protect` with its new name' USING ERRCODE = 'PF428';
 	END IF;
-	PERFORM @home@.palisade_refuse(target, rule->>'cluster', @home@.palisade_texts(rule->'locks'));
+	PERFORM @_refuse(target, rule->>'cluster', @_texts(rule->'locks'));
 END
 $$;
 
@@ -1115,10 +1140,10 @@ DECLARE
 	passed text := coalesce(current_setting('palisade.passed', true), '');
 BEGIN
 	IF strpos(passed, key) = 0 THEN
-		IF @home@.palisade_token(TG_ARGV[0], TG_ARGV[1:]) IS NOT NULL THEN
+		IF @_token(TG_ARGV[0], TG_ARGV[1:]) IS NOT NULL THEN
 			passed := set_config('palisade.passed', passed || key, true);
-		ELSIF TG_LEVEL = 'ROW' OR NOT @home@.palisade_may_be_cascade(TG_RELID, TG_OP) THEN
-			PERFORM @home@.palisade_refuse(TG_TABLE_NAME::text, TG_ARGV[0], TG_ARGV[1:]);
+		ELSIF TG_LEVEL = 'ROW' OR NOT @_may_be_cascade(TG_RELID, TG_OP) THEN
+			PERFORM @_refuse(TG_TABLE_NAME::text, TG_ARGV[0], TG_ARGV[1:]);
 		END IF;
 	END IF;
 	RETURN coalesce(NEW, OLD);
@@ -1127,10 +1152,10 @@ $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_stamp() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	known bigint := @home@.palisade_token(TG_ARGV[0], TG_ARGV[1:]);
+	known bigint := @_token(TG_ARGV[0], TG_ARGV[1:]);
 BEGIN
 	IF known IS NULL THEN
-		PERFORM @home@.palisade_refuse(TG_TABLE_NAME::text, TG_ARGV[0], TG_ARGV[1:]);
+		PERFORM @_refuse(TG_TABLE_NAME::text, TG_ARGV[0], TG_ARGV[1:]);
 	END IF;
 	IF TG_OP <> 'INSERT' AND OLD.fencing_token > known THEN
 		RAISE EXCEPTION 'palisade: stale token %, the row has %; stop working, then acquire the lock again',
@@ -1147,7 +1172,7 @@ END
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_token(of_cluster text, locks text[]) RETURNS bigint LANGUAGE sql AS
-$$ SELECT @home@.palisade_token_for(pg_catalog.jsonb_build_object('cluster', of_cluster, 'locks', locks)) $$;
+$$ SELECT @_token_for(pg_catalog.jsonb_build_object('cluster', of_cluster, 'locks', locks)) $$;
 
 -- ## Refuses writes, and counts the late ones
 
@@ -1155,7 +1180,7 @@ DO $$
 DECLARE
 	name text;
 BEGIN
-	FOR name IN SELECT format('@home@.palisade_late_%s_%s', kind, place)
+	FOR name IN SELECT format('@_late_%s_%s', kind, place)
 		FROM unnest('{token, count}'::text[]) AS kind, generate_series(1, 8) AS place
 	LOOP
 		IF to_regclass(name) IS NULL THEN
@@ -1170,35 +1195,35 @@ RETURNS TABLE (tokens regclass, counts regclass, token bigint, key_start bigint,
 LANGUAGE sql SET search_path = pg_catalog, pg_temp SET lock_timeout = '200ms' AS $$
 	SELECT pg_advisory_xact_lock(hashtextextended('palisade_late', 0));
 	SELECT tokens, counts, coalesce(pg_sequence_last_value(tokens), 0), packed >> 20, packed & 1048575
-		FROM generate_series(1, 8) AS place, to_regclass('@home@.palisade_late_token_' || place) AS tokens,
-			to_regclass('@home@.palisade_late_count_' || place) AS counts, coalesce(pg_sequence_last_value(counts), 0) AS packed
+		FROM generate_series(1, 8) AS place, to_regclass('@_late_token_' || place) AS tokens,
+			to_regclass('@_late_count_' || place) AS counts, coalesce(pg_sequence_last_value(counts), 0) AS packed
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_reject_connection(cluster text, lock text, slot bigint, stale bigint, mark bigint)
 RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	own_start bigint := @home@.palisade_key(cluster, lock, slot) >> 20;
+	own_start bigint := @_key(cluster, lock, slot) >> 20;
 	pair record;
 BEGIN
 	BEGIN
-		SELECT *, token = stale AND key_start = own_start AS is_own INTO pair FROM @home@.palisade_late_holders()
+		SELECT *, token = stale AND key_start = own_start AS is_own INTO pair FROM @_late_holders()
 			ORDER BY is_own DESC, token LIMIT 1;
 		PERFORM setval(pair.tokens, stale),
 			setval(pair.counts, (own_start << 20) + least(pair.count * pair.is_own::int + 1, 1048575));
 	EXCEPTION WHEN OTHERS THEN
 		RAISE LOG 'palisade: could not count a late write: %', SQLERRM;
 	END;
-	PERFORM @home@.palisade_reject(lock, slot, stale, mark);
+	PERFORM @_reject(lock, slot, stale, mark);
 END
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_take_rejections(of_cluster text, locks text[])
 RETURNS TABLE (lock text, slot bigint, token bigint, mark bigint, count bigint)
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-	SELECT @home@.palisade_require_claimer(@home@.palisade_caller());
+	SELECT @_require_claimer(@_caller());
 	SELECT lock, slot, token, mark, count FROM (
-		SELECT *, setval(tokens, 0) FROM @home@.palisade_late_holders()
-			JOIN @home@.palisade_marks ON @home@.palisade_key(cluster, lock, slot) >> 20 = key_start
+		SELECT *, setval(tokens, 0) FROM @_late_holders()
+			JOIN @_marks ON @_key(cluster, lock, slot) >> 20 = key_start
 			WHERE token > 0 AND cluster = of_cluster AND lock = ANY (locks)
 	) AS taken
 $$;
@@ -1219,21 +1244,21 @@ DECLARE
 	others text;
 	is_foreign boolean;
 BEGIN
-	IF @home@.palisade_is_private(of_cluster)
-		AND NOT EXISTS (SELECT FROM @home@.palisade_holds(holds) WHERE NOT @home@.palisade_is_private(cluster)) THEN
-		IF @home@.palisade_has_test_token(locks, holds) THEN
+	IF @_is_private(of_cluster)
+		AND NOT EXISTS (SELECT FROM @_holds(holds) WHERE NOT @_is_private(cluster)) THEN
+		IF @_has_test_token(locks, holds) THEN
 			RETURN;
-		ELSIF @home@.palisade_is_test_database(of_cluster) THEN
-			PERFORM @home@.palisade_tell_test(format(
+		ELSIF @_is_test_database(of_cluster) THEN
+			PERFORM @_tell_test(format(
 				'writing to %s was accepted without a token; production requires the lock %s for that', target, locks[1]));
 			RETURN;
 		END IF;
 	END IF;
 	SELECT string_agg(DISTINCT lock || CASE WHEN cluster = of_cluster THEN '' ELSE ' of another cluster' END, ', '),
-		bool_or(cluster <> of_cluster) INTO others, is_foreign FROM @home@.palisade_holds(holds);
+		bool_or(cluster <> of_cluster) INTO others, is_foreign FROM @_holds(holds);
 	RAISE EXCEPTION 'palisade: writing to % requires the lock %, but %', target, array_to_string(locks, ' or '),
 		coalesce('this connection has the token of ' || others, 'this connection has no token; ' || CASE
-			WHEN @home@.palisade_is_private(of_cluster) THEN 'test data needs a database with the word "test" in its name'
+			WHEN @_is_private(of_cluster) THEN 'test data needs a database with the word "test" in its name'
 			ELSE 'either the write is outside the block of `attach`, or the program runs without '
 				'`palisade lock --fence postgres`, or PGOPTIONS is lost in docker run, sudo or a pooler, or the driver ignores it' END)
 		USING ERRCODE = 'PF428', HINT = CASE
@@ -1248,7 +1273,7 @@ $$;
 -- ## Counts the writes that a rule would refuse, while it only reports
 
 CREATE OR REPLACE FUNCTION @home@.palisade_counters(rule jsonb) RETURNS text[] LANGUAGE sql STABLE AS $$
-	SELECT ARRAY(SELECT format('@home@.palisade_count_%s_%s', btrim(@home@.palisade_rule_key(rule::text), '/-'), place)
+	SELECT ARRAY(SELECT format('@_count_%s_%s', btrim(@_rule_key(rule::text), '/-'), place)
 		FROM generate_series(1, 8) AS place WHERE rule->'reports' IS NOT NULL)
 $$;
 
@@ -1261,17 +1286,17 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_count(target text, rule jsonb) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	key text := @home@.palisade_rule_key(rule::text);
+	key text := @_rule_key(rule::text);
 	setting text := 'palisade.counter_' || btrim(key, '/-');
-	counter text := (@home@.palisade_counters(rule))[1 + pg_backend_pid() % 8];
+	counter text := (@_counters(rule))[1 + pg_backend_pid() % 8];
 BEGIN
 	IF current_setting(setting, true) IS DISTINCT FROM counter THEN
 		RAISE LOG 'palisade: would refuse writing to % without the lock %: role %, application %, client %', target,
-			array_to_string(@home@.palisade_texts(rule->'locks'), ' or '), quote_ident(@home@.palisade_caller()),
+			array_to_string(@_texts(rule->'locks'), ' or '), quote_ident(@_caller()),
 			quote_literal(current_setting('application_name')), coalesce(host(inet_client_addr()), 'local');
 		PERFORM set_config(setting, counter, false);
 	END IF;
-	PERFORM @home@.palisade_count_one(to_regclass(counter));
+	PERFORM @_count_one(to_regclass(counter));
 	IF current_setting('palisade.hold') = '' AND has_schema_privilege('public', '@home@'::regnamespace, 'USAGE')
 		AND has_sequence_privilege('public', to_regclass(counter), 'UPDATE') THEN
 		PERFORM set_config('palisade.counted',
@@ -1283,19 +1308,19 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_counted(rule jsonb, OUT count bigint, OUT last_at timestamptz)
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 	SELECT CASE WHEN every(counter IS NOT NULL) THEN coalesce(sum(packed & 2147483647), 0)::bigint END, to_timestamp(max(packed) >> 31)
-		FROM unnest(@home@.palisade_counters(rule)) AS name, to_regclass(name) AS counter, pg_sequence_last_value(counter) AS packed
+		FROM unnest(@_counters(rule)) AS name, to_regclass(name) AS counter, pg_sequence_last_value(counter) AS packed
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_set_counters() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	wanted text[] := ARRAY(SELECT unnest(@home@.palisade_counters(rule)) FROM @home@.palisade_stored_rules(NULL::name[]));
+	wanted text[] := ARRAY(SELECT unnest(@_counters(rule)) FROM @_stored_rules(NULL::name[]));
 	item text;
 BEGIN
 	FOR item IN
 		SELECT format('CREATE SEQUENCE IF NOT EXISTS %s; GRANT SELECT, UPDATE ON %1$s TO PUBLIC', name) FROM unnest(wanted) AS name
 			WHERE has_sequence_privilege('public', to_regclass(name), 'UPDATE') IS NOT TRUE
-		UNION ALL SELECT format('DROP SEQUENCE %s', oid::regclass) FROM @home@.palisade_relations()
+		UNION ALL SELECT format('DROP SEQUENCE %s', oid::regclass) FROM @_relations()
 			WHERE relname ^@ 'palisade_count_' AND '@home@.' || relname <> ALL (wanted)
 	LOOP
 		EXECUTE item;
@@ -1309,7 +1334,7 @@ CREATE OR REPLACE FUNCTION @home@.palisade_is_private(cluster text) RETURNS bool
 $$ SELECT cluster LIKE '7e577e577e577e57%' $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_is_test_database(cluster text) RETURNS boolean LANGUAGE sql STABLE AS
-$$ SELECT @home@.palisade_is_private(cluster) AND current_database() ~* '(^|[^a-z])test(s|ing|db)?([^a-z]|$)' $$;
+$$ SELECT @_is_private(cluster) AND current_database() ~* '(^|[^a-z])test(s|ing|db)?([^a-z]|$)' $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_tell_test(note text) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
@@ -1331,15 +1356,15 @@ BEGIN
 	IF strpos(current_setting('palisade.passed', true), seen) > 0 THEN
 		RETURN '';
 	END IF;
-	token := @home@.palisade_token_for(rule);
-	IF level = 'STATEMENT' AND @home@.palisade_may_be_cascade(target, operation) THEN
+	token := @_token_for(rule);
+	IF level = 'STATEMENT' AND @_may_be_cascade(target, operation) THEN
 		RETURN '';
 	ELSIF token IS NULL THEN
-		PERFORM @home@.palisade_check_rule(name::text, rule);
+		PERFORM @_check_rule(name::text, rule);
 	END IF;
-	IF is_released AND current_setting('palisade.hold') = '' AND NOT @home@.palisade_is_exempt(rule)
-		AND (token IS NOT NULL OR @home@.palisade_has_test_token(@home@.palisade_texts(rule->'locks'), shared)) THEN
-		PERFORM @home@.palisade_tell_test(format('writing to %s was accepted after the release of the lock %s; %s', name,
+	IF is_released AND current_setting('palisade.hold') = '' AND NOT @_is_exempt(rule)
+		AND (token IS NOT NULL OR @_has_test_token(@_texts(rule->'locks'), shared)) THEN
+		PERFORM @_tell_test(format('writing to %s was accepted after the release of the lock %s; %s', name,
 			rule->'locks'->>0, 'production accepts that only in the same transaction as the block'));
 	END IF;
 	RETURN seen;
@@ -1347,7 +1372,7 @@ END
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_has_test_token(locks text[], holds text) RETURNS boolean LANGUAGE sql STABLE AS
-$$ SELECT EXISTS (SELECT FROM @home@.palisade_holds(holds) WHERE @home@.palisade_covers(to_jsonb(locks), lock)) $$;
+$$ SELECT EXISTS (SELECT FROM @_holds(holds) WHERE @_covers(to_jsonb(locks), lock)) $$;
 
 -- ## Stores the rules
 
@@ -1363,12 +1388,12 @@ CREATE OR REPLACE FUNCTION @home@.palisade_stored_rules(names name[] DEFAULT NUL
 RETURNS TABLE (schema_name name, table_name name, relation oid, rule jsonb, is_ddl_fenced boolean)
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-	IF to_regclass('@home@.palisade_rules') IS NOT NULL THEN
+	IF to_regclass('@_rules') IS NOT NULL THEN
 		RETURN QUERY SELECT r.schema_name, r.table_name,
 				(SELECT c.oid FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace
 					WHERE nspname = r.schema_name AND relname = r.table_name AND relkind IN ('r', 'p')),
-				@home@.palisade_argument(r), r.is_ddl_fenced
-			FROM @home@.palisade_rules AS r WHERE names IS NULL OR r.table_name IN (SELECT unnest(names));
+				@_argument(r), r.is_ddl_fenced
+			FROM @_rules AS r WHERE names IS NULL OR r.table_name IN (SELECT unnest(names));
 	END IF;
 END
 $$;
@@ -1376,26 +1401,26 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_rules_of(tables oid[]) RETURNS TABLE (schema_name name, table_name name, relation oid, rule jsonb)
 LANGUAGE sql STABLE AS $$
 	SELECT schema_name, table_name, relation, rule
-		FROM @home@.palisade_stored_rules(ARRAY(SELECT relname FROM pg_class WHERE oid = ANY (tables))) WHERE relation = ANY (tables)
+		FROM @_stored_rules(ARRAY(SELECT relname FROM pg_class WHERE oid = ANY (tables))) WHERE relation = ANY (tables)
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_store_rule(of_schema name, of_table name, rule jsonb) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	is_off_allowed boolean := current_setting('fsync') = 'off' AND @home@.palisade_allows_fsync_off();
+	is_off_allowed boolean := current_setting('fsync') = 'off' AND @_allows_fsync_off();
 BEGIN
-	IF NOT pg_has_role((SELECT proowner FROM pg_proc WHERE oid = '@home@.palisade_store_own_rule(name, name, jsonb)'::regprocedure), 'USAGE')
+	IF NOT pg_has_role((SELECT proowner FROM pg_proc WHERE oid = '@_store_own_rule(name, name, jsonb)'::regprocedure), 'USAGE')
 	THEN
-		PERFORM @home@.palisade_store_own_rule(of_schema, of_table, rule);
+		PERFORM @_store_own_rule(of_schema, of_table, rule);
 		RETURN;
 	END IF;
 	PERFORM pg_advisory_xact_lock(hashtextextended('palisade_marks', 0));
-	DELETE FROM @home@.palisade_rules WHERE schema_name = of_schema AND table_name = of_table;
+	DELETE FROM @_rules WHERE schema_name = of_schema AND table_name = of_table;
 	IF rule IS NOT NULL THEN
-		INSERT INTO @home@.palisade_rules VALUES (of_schema, of_table, rule->>'cluster', @home@.palisade_texts(rule->'locks'),
-			@home@.palisade_texts(rule->'roles') || ARRAY(SELECT '' WHERE rule->'reports' IS NOT NULL), @home@.palisade_is_ddl_fenced(),
+		INSERT INTO @_rules VALUES (of_schema, of_table, rule->>'cluster', @_texts(rule->'locks'),
+			@_texts(rule->'roles') || ARRAY(SELECT '' WHERE rule->'reports' IS NOT NULL), @_is_ddl_fenced(),
 			is_off_allowed);
-		PERFORM @home@.palisade_grant_claims(c.oid::regclass, @home@.palisade_texts(rule->'roles'))
+		PERFORM @_grant_claims(c.oid::regclass, @_texts(rule->'roles'))
 			FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace
 			WHERE nspname = of_schema AND relname = of_table AND rule->'is_adopted' IS NULL;
 	END IF;
@@ -1405,15 +1430,15 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_store_own_rule(of_schema name, of_table name, rule jsonb) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	caller name := @home@.palisade_caller();
+	caller name := @_caller();
 	place oid := to_regnamespace(quote_ident(of_schema));
 	owner oid := (SELECT relowner FROM pg_class WHERE relnamespace = place AND relname = of_table);
 BEGIN
-	PERFORM @home@.palisade_require_claimer(caller);
+	PERFORM @_require_claimer(caller);
 	IF NOT coalesce(pg_has_role(caller, owner, 'USAGE'), rule IS NULL AND has_schema_privilege(caller, place, 'CREATE') IS NOT FALSE) THEN
 		RAISE insufficient_privilege USING MESSAGE = format('must be owner of table %I', of_table);
 	END IF;
-	PERFORM @home@.palisade_store_rule(of_schema, of_table, rule);
+	PERFORM @_store_rule(of_schema, of_table, rule);
 END
 $$;
 
@@ -1422,15 +1447,15 @@ DECLARE
 	stray record;
 BEGIN
 	FOR stray IN
-		SELECT nspname, relname, arguments FROM @home@.palisade_roots(NULL::oid[])
+		SELECT nspname, relname, arguments FROM @_roots(NULL::oid[])
 			JOIN pg_class AS c ON c.oid = root JOIN pg_namespace AS n ON n.oid = relnamespace
-			WHERE is_strict AND relpersistence <> 't' AND arguments[1] NOT IN (SELECT rule::text FROM @home@.palisade_stored_rules(NULL::name[]))
-				AND @home@.palisade_marks_of(pg_get_userbyid(relowner)) IS NOT NULL
+			WHERE is_strict AND relpersistence <> 't' AND arguments[1] NOT IN (SELECT rule::text FROM @_stored_rules(NULL::name[]))
+				AND @_marks_of(pg_get_userbyid(relowner)) IS NOT NULL
 	LOOP
-		EXIT WHEN @home@.palisade_is_replicated('@home@.palisade_rules'::regclass);
+		EXIT WHEN @_is_replicated('@_rules'::regclass);
 		BEGIN
-			PERFORM @home@.palisade_store_rule(stray.nspname, stray.relname, stray.arguments[1]::jsonb || '{"is_adopted": true}');
-			PERFORM @home@.palisade_set_counters();
+			PERFORM @_store_rule(stray.nspname, stray.relname, stray.arguments[1]::jsonb || '{"is_adopted": true}');
+			PERFORM @_set_counters();
 		EXCEPTION WHEN insufficient_privilege OR data_exception OR not_null_violation THEN
 			RAISE NOTICE 'palisade: could not store the rule of %: %', stray.relname, SQLERRM;
 		END;
@@ -1451,7 +1476,7 @@ LANGUAGE plpgsql STABLE ROWS 10 SET search_path = pg_catalog, pg_temp SET jit = 
 SET enable_seqscan = off SET enable_mergejoin = off SET enable_hashjoin = off SET plan_cache_mode = force_generic_plan AS $$
 BEGIN
 	RETURN QUERY WITH RECURSIVE family(relation, depth) AS (
-		SELECT target::oid, 0 UNION SELECT child, depth + 1 FROM family, @home@.palisade_children(relation) AS child
+		SELECT target::oid, 0 UNION SELECT child, depth + 1 FROM family, @_children(relation) AS child
 	)
 	SELECT relation::regclass FROM family GROUP BY relation ORDER BY max(depth) DESC;
 END
@@ -1478,19 +1503,19 @@ $$ SELECT trigger ~ '^palisade_(guard(_rows|_partitions)?(_[0-9a-f]{12,})?|state
 CREATE OR REPLACE FUNCTION @home@.palisade_ancestors(tables oid[]) RETURNS oid[] LANGUAGE plpgsql STABLE AS $$
 BEGIN
 	RETURN ARRAY(WITH RECURSIVE up(id) AS (
-		SELECT unnest(tables) UNION SELECT parent FROM up, @home@.palisade_parents(id) AS parent) TABLE up);
+		SELECT unnest(tables) UNION SELECT parent FROM up, @_parents(id) AS parent) TABLE up);
 END
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_triggers() RETURNS TABLE (
 	relation oid, name name, function oid, arguments text[], is_strict boolean, is_for_rows boolean, is_clone boolean, mode "char"
 ) LANGUAGE sql STABLE AS $$
-	SELECT tgrelid, tgname, tgfoid, (@home@.palisade_split(tgargs))[1 : CASE WHEN is_guard THEN 1 ELSE tgnargs END], is_guard,
+	SELECT tgrelid, tgname, tgfoid, (@_split(tgargs))[1 : CASE WHEN is_guard THEN 1 ELSE tgnargs END], is_guard,
 			tgtype & 1 = 1, tgparentid <> 0, tgenabled
 		FROM (SELECT *, tgfoid = ANY (ARRAY(SELECT oid FROM pg_proc WHERE proname = 'palisade_guard')) AS is_guard FROM pg_trigger) AS t
-		WHERE tgname ^@ 'palisade_' AND @home@.palisade_is_own_name(tgname)
+		WHERE tgname ^@ 'palisade_' AND @_is_own_name(tgname)
 			AND tgfoid = ANY (ARRAY(SELECT oid FROM pg_proc
-				WHERE proname IN ('palisade_guard', 'palisade_require') AND pronamespace = ANY (@home@.palisade_schemas())))
+				WHERE proname IN ('palisade_guard', 'palisade_require') AND pronamespace = ANY (@_schemas())))
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_roots(tables oid[])
@@ -1500,17 +1525,17 @@ SET enable_seqscan = off SET enable_mergejoin = off SET enable_hashjoin = off SE
 #variable_conflict use_column
 BEGIN
 	IF tables IS NULL THEN
-		tables := ARRAY(SELECT relation FROM @home@.palisade_triggers()
-			UNION SELECT relation FROM @home@.palisade_stored_rules(NULL::name[]));
+		tables := ARRAY(SELECT relation FROM @_triggers()
+			UNION SELECT relation FROM @_stored_rules(NULL::name[]));
 	END IF;
-	tables := @home@.palisade_ancestors(tables);
+	tables := @_ancestors(tables);
 	RETURN QUERY WITH found AS (
-		SELECT relation, ARRAY[rule::text] AS arguments, true AS is_strict, true AS is_stored FROM @home@.palisade_rules_of(tables)
-		UNION SELECT relation, arguments, is_strict, false FROM @home@.palisade_triggers() WHERE relation = ANY (tables) AND NOT is_clone
+		SELECT relation, ARRAY[rule::text] AS arguments, true AS is_strict, true AS is_stored FROM @_rules_of(tables)
+		UNION SELECT relation, arguments, is_strict, false FROM @_triggers() WHERE relation = ANY (tables) AND NOT is_clone
 	)
 	SELECT DISTINCT ON (relation, is_strict) relation::regclass, arguments, is_strict, is_stored
 		FROM found WHERE is_stored OR (SELECT bool_or((parent, arguments, is_strict) IN (SELECT relation, arguments, is_strict FROM found))
-			FROM @home@.palisade_parents(relation) AS parent) IS NOT TRUE
+			FROM @_parents(relation) AS parent) IS NOT TRUE
 		ORDER BY relation, is_strict, is_stored DESC;
 END
 $$;
@@ -1520,16 +1545,16 @@ RETURNS TABLE (member regclass, kind "char", for_rows boolean)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
 SET enable_seqscan = off SET enable_mergejoin = off SET enable_hashjoin = off SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
-	all_need_rows boolean := NOT strictly OR NOT @home@.palisade_is_ddl_fenced();
-	candidates oid[] := coalesce(among, ARRAY(SELECT @home@.palisade_family(root)::oid));
-	related oid[] := @home@.palisade_ancestors(candidates);
+	all_need_rows boolean := NOT strictly OR NOT @_is_ddl_fenced();
+	candidates oid[] := coalesce(among, ARRAY(SELECT @_family(root)::oid));
+	related oid[] := @_ancestors(candidates);
 BEGIN
 	RETURN QUERY WITH RECURSIVE existing AS MATERIALIZED (
-		SELECT * FROM @home@.palisade_triggers() WHERE relation = ANY (related)
+		SELECT * FROM @_triggers() WHERE relation = ANY (related)
 	), stored AS (
-		SELECT relation AS oid FROM @home@.palisade_rules_of(related)
+		SELECT relation AS oid FROM @_rules_of(related)
 	), paths(id, top) AS (
-		SELECT id, id FROM unnest(candidates) AS id UNION SELECT id, parent FROM paths, @home@.palisade_parents(top) AS parent
+		SELECT id, id FROM unnest(candidates) AS id UNION SELECT id, parent FROM paths, @_parents(top) AS parent
 			WHERE top NOT IN (SELECT relation FROM existing WHERE arguments <> wanted AND NOT is_clone AND is_strict >= strictly)
 				AND top NOT IN (SELECT oid FROM stored)
 	), members AS (
@@ -1548,12 +1573,12 @@ CREATE OR REPLACE FUNCTION @home@.palisade_creation(
 	member regclass, kind "char", for_rows boolean, function regproc, arguments text[], strictly boolean, suffix text
 ) RETURNS text LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	key text := @home@.palisade_rule_key(arguments[1]);
+	key text := @_rule_key(arguments[1]);
 	call text;
 BEGIN
 	IF strictly THEN
 		BEGIN
-			arguments := arguments || key || @home@.palisade_texts(arguments[1]::jsonb->'roles');
+			arguments := arguments || key || @_texts(arguments[1]::jsonb->'roles');
 		EXCEPTION WHEN data_exception THEN
 			NULL;
 		END;
@@ -1577,18 +1602,18 @@ RETURNS TABLE (step int, target regclass, statement text) LANGUAGE plpgsql STABL
 SET enable_seqscan = off SET enable_mergejoin = off SET enable_hashjoin = off SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
 	guard regproc := coalesce(
-		(SELECT min(function) FROM @home@.palisade_triggers() WHERE relation = root AND arguments = wanted),
-		CASE WHEN strictly THEN '@home@.palisade_guard()'::regprocedure ELSE '@home@.palisade_require()'::regprocedure END);
-	suffix text := CASE WHEN among IS NULL THEN '' ELSE '_' || @home@.palisade_suffix(clock_timestamp()) END;
+		(SELECT min(function) FROM @_triggers() WHERE relation = root AND arguments = wanted),
+		CASE WHEN strictly THEN '@_guard()'::regprocedure ELSE '@_require()'::regprocedure END);
+	suffix text := CASE WHEN among IS NULL THEN '' ELSE '_' || @_suffix(clock_timestamp()) END;
 BEGIN
-	RETURN QUERY SELECT 1, root, format('DROP TRIGGER %I ON %s', name, root) FROM @home@.palisade_triggers()
+	RETURN QUERY SELECT 1, root, format('DROP TRIGGER %I ON %s', name, root) FROM @_triggers()
 		WHERE relation = root AND is_strict AND strictly AND arguments <> wanted AND NOT is_clone AND (root = ANY (among)) IS NOT FALSE;
 	RETURN QUERY SELECT CASE kind WHEN 'p' THEN 2 ELSE 3 END, member,
-			@home@.palisade_creation(member, kind, for_rows, guard, wanted, strictly, suffix)
-		FROM @home@.palisade_lacking(root, wanted, strictly, among);
+			@_creation(member, kind, for_rows, guard, wanted, strictly, suffix)
+		FROM @_lacking(root, wanted, strictly, among);
 	RETURN QUERY SELECT 4 + is_clone::int, relation::regclass, format('ALTER TABLE %s ENABLE ALWAYS TRIGGER %I', relation::regclass, name)
-		FROM @home@.palisade_triggers()
-		WHERE relation = ANY (coalesce(among, ARRAY(SELECT @home@.palisade_family(root)::oid))) AND strictly AND is_strict AND mode <> 'A';
+		FROM @_triggers()
+		WHERE relation = ANY (coalesce(among, ARRAY(SELECT @_family(root)::oid))) AND strictly AND is_strict AND mode <> 'A';
 END
 $$;
 
@@ -1601,7 +1626,7 @@ DECLARE
 BEGIN
 	PERFORM set_config('palisade.protecting', 'on', true);
 	LOOP
-		SELECT step, array_agg(statement) INTO done, statements FROM @home@.palisade_remedies(root, wanted, strictly, among)
+		SELECT step, array_agg(statement) INTO done, statements FROM @_remedies(root, wanted, strictly, among)
 			WHERE step > done GROUP BY step ORDER BY step LIMIT 1;
 		EXIT WHEN NOT FOUND;
 		FOREACH item IN ARRAY statements LOOP
@@ -1625,18 +1650,18 @@ CREATE OR REPLACE FUNCTION @home@.palisade_protections_of(locks text[])
 RETURNS TABLE (name text, relation regclass, rule text, is_stored boolean, lacks_event_triggers boolean, gaps regclass[])
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 	WITH stored AS MATERIALIZED (
-		SELECT * FROM @home@.palisade_stored_rules(NULL::name[])
+		SELECT * FROM @_stored_rules(NULL::name[])
 	), wanted AS (
 		SELECT CASE WHEN locks IS NOT NULL THEN ARRAY(SELECT relation FROM stored WHERE jsonb_exists_any(rule->'locks', locks)
 			UNION SELECT tgrelid FROM pg_trigger JOIN (SELECT convert_to(to_json(lock)::text, getdatabaseencoding()) FROM unnest(locks) AS lock OFFSET 0) AS named(bytes)
 				ON position(bytes IN tgargs) > 0) END AS tables
 	)
 	SELECT coalesce(root::text, format('%I.%I', schema_name, table_name)), root, coalesce(arguments[1], rule::text), rule IS NOT NULL,
-			is_ddl_fenced IS TRUE AND NOT (SELECT @home@.palisade_is_ddl_fenced()),
-			ARRAY(SELECT DISTINCT target FROM @home@.palisade_remedies(root, arguments, true)
-				WHERE has_table_privilege(@home@.palisade_caller(), target, 'TRUNCATE') OR NOT EXISTS (
-					SELECT FROM @home@.palisade_triggers() AS t WHERE t.relation = target AND is_strict AND is_clone AND mode = 'A'))
-		FROM (SELECT * FROM @home@.palisade_roots((TABLE wanted)) WHERE is_strict) AS roots
+			is_ddl_fenced IS TRUE AND NOT (SELECT @_is_ddl_fenced()),
+			ARRAY(SELECT DISTINCT target FROM @_remedies(root, arguments, true)
+				WHERE has_table_privilege(@_caller(), target, 'TRUNCATE') OR NOT EXISTS (
+					SELECT FROM @_triggers() AS t WHERE t.relation = target AND is_strict AND is_clone AND mode = 'A'))
+		FROM (SELECT * FROM @_roots((TABLE wanted)) WHERE is_strict) AS roots
 			FULL JOIN stored ON relation = root::oid
 		WHERE root IS NOT NULL OR relation IS NULL
 $$;
@@ -1674,7 +1699,7 @@ BEGIN
 	LOOP
 		SELECT array_agg(virtualtransaction), string_agg(DISTINCT pid::text, ', ') INTO blockers, processes FROM pg_locks
 			WHERE database = (SELECT oid FROM pg_database WHERE datname = current_database())
-				AND relation IN (SELECT @home@.palisade_family(busy)) AND granted AND pid IS DISTINCT FROM pg_backend_pid()
+				AND relation IN (SELECT @_family(busy)) AND granted AND pid IS DISTINCT FROM pg_backend_pid()
 				AND (wanted = 'ACCESS EXCLUSIVE' OR mode NOT IN ('AccessShareLock', 'RowShareLock'))
 				AND mode NOT IN ('SIReadLock', 'ShareUpdateExclusiveLock') AND (blockers IS NULL OR virtualtransaction = ANY (blockers));
 		IF clock_timestamp() > deadline THEN
@@ -1702,9 +1727,9 @@ BEGIN
 		RAISE EXCEPTION 'palisade: % is no mode for a change of triggers', mode USING ERRCODE = 'PF400';
 	END IF;
 	LOOP
-		busy := @home@.palisade_try_lock(tables, mode, least(interval '100 ms' * (1 + tries / 8), longest));
+		busy := @_try_lock(tables, mode, least(interval '100 ms' * (1 + tries / 8), longest));
 		EXIT WHEN busy IS NULL;
-		PERFORM @home@.palisade_outwait(busy, mode, deadline);
+		PERFORM @_outwait(busy, mode, deadline);
 		tables := busy || array_remove(tables, busy);
 		tries := tries + 1;
 	END LOOP;
@@ -1715,18 +1740,18 @@ $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_fence_tables(tables text[], cluster text, locks text[], roles text[] DEFAULT '{}')
 RETURNS void LANGUAGE sql AS $$
-	SELECT @home@.palisade_apply_rule(ARRAY(SELECT @home@.palisade_find_table(name) FROM pg_catalog.unnest(tables) AS name),
+	SELECT @_apply_rule(ARRAY(SELECT @_find_table(name) FROM pg_catalog.unnest(tables) AS name),
 		cluster, locks, roles)
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_report_tables(tables text[], cluster text, locks text[], roles text[] DEFAULT '{}')
 RETURNS void LANGUAGE sql AS $$
-	SELECT @home@.palisade_set_rule(ARRAY(SELECT @home@.palisade_find_table(name) FROM pg_catalog.unnest(tables) AS name),
+	SELECT @_set_rule(ARRAY(SELECT @_find_table(name) FROM pg_catalog.unnest(tables) AS name),
 		cluster, locks, roles, true)
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_fence(target regclass, cluster text, locks text[], roles text[] DEFAULT '{}') RETURNS void
-LANGUAGE sql AS $$ SELECT @home@.palisade_apply_rule(ARRAY[target], cluster, locks, roles) $$;
+LANGUAGE sql AS $$ SELECT @_apply_rule(ARRAY[target], cluster, locks, roles) $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_find_table(name text) RETURNS regclass LANGUAGE plpgsql STABLE AS $$
 DECLARE
@@ -1741,7 +1766,7 @@ END
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_apply_rule(targets regclass[], cluster text, locks text[], roles text[]) RETURNS void
-LANGUAGE sql AS $$ SELECT @home@.palisade_set_rule(targets, cluster, locks, roles, false) $$;
+LANGUAGE sql AS $$ SELECT @_set_rule(targets, cluster, locks, roles, false) $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_set_rule(targets regclass[], cluster text, locks text[], roles text[], reports boolean)
 RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -1749,32 +1774,32 @@ DECLARE
 	wanted jsonb := jsonb_build_object('cluster', cluster, 'locks', locks, 'roles', roles);
 	unknown text := (SELECT min(named) FROM unnest(roles) AS named
 		WHERE named NOT IN (SELECT rolname::text FROM pg_roles) AND (named = '' OR NOT reports));
-	family oid[] := ARRAY(SELECT @home@.palisade_family(target) FROM unnest(targets) AS target);
+	family oid[] := ARRAY(SELECT @_family(target) FROM unnest(targets) AS target);
 BEGIN
-	PERFORM @home@.palisade_check_arguments(targets, cluster, locks);
-	IF unknown <> '' AND '' <> ALL (roles) AND @home@.palisade_is_private(cluster) THEN
-		PERFORM @home@.palisade_tell_test(format(
+	PERFORM @_check_arguments(targets, cluster, locks);
+	IF unknown <> '' AND '' <> ALL (roles) AND @_is_private(cluster) THEN
+		PERFORM @_tell_test(format(
 			'the role %I does not exist, so no test shows which of its writes lack a token; production needs this role', unknown));
 	ELSIF roles IS NULL OR unknown IS NOT NULL THEN
 		RAISE EXCEPTION 'palisade: the role % does not exist', quote_ident(unknown) USING ERRCODE = 'PF400';
 	END IF;
 	targets := ARRAY(SELECT target FROM unnest(targets) AS target
 		WHERE NOT EXISTS (SELECT FROM pg_inherits WHERE inhrelid = target AND inhparent = ANY (family)));
-	PERFORM @home@.palisade_check_target(target), @home@.palisade_check_kind(target), @home@.palisade_check_owner(target)
+	PERFORM @_check_target(target), @_check_kind(target), @_check_owner(target)
 		FROM unnest(targets) AS target;
-	PERFORM @home@.palisade_check_catalog(targets::oid[], true), @home@.palisade_watch_ddl();
+	PERFORM @_check_catalog(targets::oid[], true), @_watch_ddl();
 	IF reports THEN
 		PERFORM pg_advisory_xact_lock(hashtextextended('palisade_marks', 0));
-		targets := ARRAY(SELECT target FROM unnest(targets) AS target WHERE NOT @home@.palisade_enforces(target, wanted));
-		family := ARRAY(SELECT @home@.palisade_family(target) FROM unnest(targets) AS target);
+		targets := ARRAY(SELECT target FROM unnest(targets) AS target WHERE NOT @_enforces(target, wanted));
+		family := ARRAY(SELECT @_family(target) FROM unnest(targets) AS target);
 	END IF;
-	PERFORM @home@.palisade_store_rule(schema_name, table_name, NULL::jsonb) FROM @home@.palisade_rules_of(family)
+	PERFORM @_store_rule(schema_name, table_name, NULL::jsonb) FROM @_rules_of(family)
 		WHERE relation <> ALL (targets::oid[]);
-	PERFORM @home@.palisade_store_rule(nspname, relname, @home@.palisade_rule_for(c.oid::regclass, wanted, reports))
+	PERFORM @_store_rule(nspname, relname, @_rule_for(c.oid::regclass, wanted, reports))
 		FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace WHERE c.oid = ANY (targets::oid[]) AND relpersistence <> 't';
-	PERFORM @home@.palisade_set_triggers(targets, ARRAY[wanted::text], true, reports);
-	PERFORM @home@.palisade_set_counters() FROM pg_class WHERE oid = ANY (targets::oid[]) AND relpersistence <> 't' LIMIT 1;
-	PERFORM @home@.palisade_hand_over_aliases(target) FROM unnest(targets) AS target;
+	PERFORM @_set_triggers(targets, ARRAY[wanted::text], true, reports);
+	PERFORM @_set_counters() FROM pg_class WHERE oid = ANY (targets::oid[]) AND relpersistence <> 't' LIMIT 1;
+	PERFORM @_hand_over_aliases(target) FROM unnest(targets) AS target;
 END
 $$;
 
@@ -1786,7 +1811,7 @@ CREATE OR REPLACE FUNCTION @home@.palisade_enforces(target regclass, wanted json
 DECLARE
 	enforced pg_catalog.record;
 BEGIN
-	SELECT root, arguments INTO enforced FROM @home@.palisade_roots(ARRAY(SELECT @home@.palisade_family(target)::oid))
+	SELECT root, arguments INTO enforced FROM @_roots(ARRAY(SELECT @_family(target)::oid))
 		WHERE strpos(arguments[1], ', "reports": "') = 0 ORDER BY (root, arguments) = (target, ARRAY[wanted::text]) LIMIT 1;
 	IF FOUND AND (enforced.root, enforced.arguments) <> (target, ARRAY[wanted::text]) THEN
 		RAISE EXCEPTION 'palisade: % enforces a rule already, so it cannot only report; to go back, unprotect it first', enforced.root
@@ -1799,14 +1824,14 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_protect(target regclass, cluster text, VARIADIC locks text[]) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-	IF EXISTS (SELECT FROM @home@.palisade_triggers() WHERE is_strict AND relation IN (SELECT @home@.palisade_family(target)))
-		OR EXISTS (SELECT FROM @home@.palisade_rules_of(ARRAY[target::oid])) THEN
-		PERFORM @home@.palisade_fence(target, cluster, locks, '{}'::text[]);
+	IF EXISTS (SELECT FROM @_triggers() WHERE is_strict AND relation IN (SELECT @_family(target)))
+		OR EXISTS (SELECT FROM @_rules_of(ARRAY[target::oid])) THEN
+		PERFORM @_fence(target, cluster, locks, '{}'::text[]);
 		RETURN;
 	END IF;
-	PERFORM @home@.palisade_check_arguments(ARRAY[target], cluster, locks), @home@.palisade_check_target(target);
-	PERFORM @home@.palisade_watch_ddl();
-	PERFORM @home@.palisade_set_triggers(ARRAY[target], array_remove(cluster || locks, NULL), false);
+	PERFORM @_check_arguments(ARRAY[target], cluster, locks), @_check_target(target);
+	PERFORM @_watch_ddl();
+	PERFORM @_set_triggers(ARRAY[target], array_remove(cluster || locks, NULL), false);
 END
 $$;
 
@@ -1815,17 +1840,17 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	had_rule boolean;
 BEGIN
-	PERFORM @home@.palisade_check_target(target) FROM pg_class WHERE oid = target AND relkind IN ('r', 'p');
-	PERFORM @home@.palisade_store_rule(schema_name, table_name, NULL::jsonb)
-		FROM @home@.palisade_rules_of(ARRAY(SELECT @home@.palisade_family(target)::oid));
+	PERFORM @_check_target(target) FROM pg_class WHERE oid = target AND relkind IN ('r', 'p');
+	PERFORM @_store_rule(schema_name, table_name, NULL::jsonb)
+		FROM @_rules_of(ARRAY(SELECT @_family(target)::oid));
 	had_rule := FOUND;
-	PERFORM @home@.palisade_set_triggers(ARRAY[target], NULL::text[], false);
-	PERFORM @home@.palisade_set_counters() WHERE had_rule;
+	PERFORM @_set_triggers(ARRAY[target], NULL::text[], false);
+	PERFORM @_set_counters() WHERE had_rule;
 END
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_unprotect_tables(tables text[]) RETURNS void LANGUAGE sql AS
-$$ SELECT count(@home@.palisade_unprotect(@home@.palisade_find_table(name))) FROM pg_catalog.unnest(tables) AS name $$;
+$$ SELECT count(@_unprotect(@_find_table(name))) FROM pg_catalog.unnest(tables) AS name $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_set_triggers(targets regclass[], wanted text[], strictly boolean, reports boolean DEFAULT false)
 RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -1837,22 +1862,22 @@ DECLARE
 BEGIN
 	FOREACH item IN ARRAY targets LOOP
 		IF reports THEN
-			own := ARRAY[@home@.palisade_rule_for(item, wanted[1]::jsonb, true)::text];
+			own := ARRAY[@_rule_for(item, wanted[1]::jsonb, true)::text];
 		END IF;
-		IF EXISTS (SELECT FROM @home@.palisade_outdated(item, own)) THEN
+		IF EXISTS (SELECT FROM @_outdated(item, own)) THEN
 			changed := changed || item;
 			mode := 'ACCESS EXCLUSIVE';
-		ELSIF own IS NOT NULL AND EXISTS (SELECT FROM @home@.palisade_remedies(item, own, strictly)) THEN
+		ELSIF own IS NOT NULL AND EXISTS (SELECT FROM @_remedies(item, own, strictly)) THEN
 			changed := changed || item;
 		END IF;
 	END LOOP;
-	PERFORM @home@.palisade_lock_tables(changed, mode);
+	PERFORM @_lock_tables(changed, mode);
 	FOREACH item IN ARRAY changed LOOP
 		IF reports THEN
-			own := ARRAY[@home@.palisade_rule_for(item, wanted[1]::jsonb, true)::text];
+			own := ARRAY[@_rule_for(item, wanted[1]::jsonb, true)::text];
 		END IF;
-		PERFORM @home@.palisade_drop_trigger(relation, name) FROM @home@.palisade_outdated(item, own);
-		PERFORM @home@.palisade_repair(item, own, strictly, NULL::oid[]) WHERE own IS NOT NULL;
+		PERFORM @_drop_trigger(relation, name) FROM @_outdated(item, own);
+		PERFORM @_repair(item, own, strictly, NULL::oid[]) WHERE own IS NOT NULL;
 	END LOOP;
 END
 $$;
@@ -1861,9 +1886,9 @@ CREATE OR REPLACE FUNCTION @home@.palisade_outdated(root regclass, wanted text[]
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$
 #variable_conflict use_column
 BEGIN
-	RETURN QUERY SELECT tgrelid, tgname FROM pg_trigger LEFT JOIN @home@.palisade_triggers() ON relation = tgrelid AND name = tgname
-		WHERE tgrelid = ANY (ARRAY(SELECT @home@.palisade_family(root)::oid)) AND tgparentid = 0
-			AND @home@.palisade_is_own_name(tgname)
+	RETURN QUERY SELECT tgrelid, tgname FROM pg_trigger LEFT JOIN @_triggers() ON relation = tgrelid AND name = tgname
+		WHERE tgrelid = ANY (ARRAY(SELECT @_family(root)::oid)) AND tgparentid = 0
+			AND @_is_own_name(tgname)
 			AND ((arguments = wanted) IS NOT TRUE
 				OR (NOT is_strict AND mode IN ('D', 'R'))
 				OR (tgqual IS NOT NULL AND strpos(pg_get_triggerdef(pg_trigger.oid), '%/@home@/') = 0
@@ -1876,13 +1901,13 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_renew(target regclass) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	wanted text[] := (SELECT arguments FROM @home@.palisade_roots(ARRAY[target::oid]) WHERE root = target AND is_strict);
-	first_step int := (SELECT min(step) FROM @home@.palisade_remedies(target, wanted, true) WHERE wanted IS NOT NULL);
+	wanted text[] := (SELECT arguments FROM @_roots(ARRAY[target::oid]) WHERE root = target AND is_strict);
+	first_step int := (SELECT min(step) FROM @_remedies(target, wanted, true) WHERE wanted IS NOT NULL);
 BEGIN
 	IF first_step IS NOT NULL THEN
-		PERFORM @home@.palisade_check_kind(target), @home@.palisade_check_owner(target);
-		PERFORM @home@.palisade_lock_tables(ARRAY[target], CASE first_step WHEN 1 THEN 'ACCESS EXCLUSIVE' ELSE 'SHARE ROW EXCLUSIVE' END);
-		PERFORM @home@.palisade_repair(target, wanted, true, NULL::oid[]);
+		PERFORM @_check_kind(target), @_check_owner(target);
+		PERFORM @_lock_tables(ARRAY[target], CASE first_step WHEN 1 THEN 'ACCESS EXCLUSIVE' ELSE 'SHARE ROW EXCLUSIVE' END);
+		PERFORM @_repair(target, wanted, true, NULL::oid[]);
 	END IF;
 END
 $$;
@@ -1904,7 +1929,7 @@ DECLARE
 			'as a superuser, and PostgreSQL also refuses the REFRESH of a stale job'
 		WHEN relkind NOT IN ('r', 'p') THEN 'is not a table; for a view, protect the tables that it reads'
 		WHEN relname IN ('palisade_marks', 'palisade_rules') THEN 'belongs to the fence itself'
-		WHEN EXISTS (SELECT FROM @home@.palisade_triggers() WHERE relation = target AND is_clone)
+		WHEN EXISTS (SELECT FROM @_triggers() WHERE relation = target AND is_clone)
 			THEN 'is a partition of a protected table; name that table instead'
 		END FROM pg_class WHERE oid = target);
 BEGIN
@@ -1926,10 +1951,10 @@ BEGIN
 					('timescaledb_information', 'hypertables', 'hypertable_schema, hypertable_name')) AS lists(schema, name, columns)
 				JOIN pg_namespace AS n ON nspname = schema JOIN pg_class AS c ON relnamespace = n.oid AND relname = name
 			WHERE has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT')
-				AND (@home@.palisade_is_superuser(pg_get_userbyid(relowner)) OR pg_get_userbyid(relowner) = current_user
+				AND (@_is_superuser(pg_get_userbyid(relowner)) OR pg_get_userbyid(relowner) = current_user
 					OR EXISTS (SELECT FROM pg_depend WHERE objid = c.oid AND deptype = 'e'))
 	LOOP
-		EXECUTE query INTO hypertable USING ARRAY(SELECT id::regclass::text FROM unnest(@home@.palisade_ancestors(ARRAY[target::oid])) AS id);
+		EXECUTE query INTO hypertable USING ARRAY(SELECT id::regclass::text FROM unnest(@_ancestors(ARRAY[target::oid])) AS id);
 		IF hypertable IS NOT NULL THEN
 			RAISE EXCEPTION 'palisade: % is a hypertable, whose chunks take no triggers; leave it unprotected, and protect a plain table %',
 				hypertable, 'that the job changes in the same transactions' USING ERRCODE = 'PF400';
@@ -1959,36 +1984,36 @@ BEGIN
 	IF current_setting('palisade.protecting', true) = 'on' THEN
 		RETURN;
 	ELSIF TG_EVENT = 'ddl_command_start' THEN
-		PERFORM @home@.palisade_check_connection(false);
-		PERFORM @home@.palisade_check_detach() WHERE TG_TAG = 'ALTER TABLE' AND right(current_query(), 4000) ILIKE '%concurrently%';
+		PERFORM @_check_connection(false);
+		PERFORM @_check_detach() WHERE TG_TAG = 'ALTER TABLE' AND right(current_query(), 4000) ILIKE '%concurrently%';
 	ELSIF TG_EVENT = 'sql_drop' THEN
-		PERFORM @home@.palisade_drop_events(NULL::regnamespace) FROM pg_event_trigger_dropped_objects()
-			WHERE object_identity = 'palisade_changes on @home@.palisade_marks' AND object_type = 'trigger';
-		PERFORM @home@.palisade_check_dropped_catalog(), @home@.palisade_check_drops(TG_TAG);
+		PERFORM @_drop_events(NULL::regnamespace) FROM pg_event_trigger_dropped_objects()
+			WHERE object_identity = 'palisade_changes on @_marks' AND object_type = 'trigger';
+		PERFORM @_check_dropped_catalog(), @_check_drops(TG_TAG);
 	ELSIF TG_EVENT = 'table_rewrite' THEN
-		PERFORM @home@.palisade_check_change(id::regclass::text, TG_TAG, @home@.palisade_rule_of(id))
+		PERFORM @_check_change(id::regclass::text, TG_TAG, @_rule_of(id))
 			FROM pg_event_trigger_table_rewrite_oid() AS id WHERE pg_event_trigger_table_rewrite_reason() & 4 = 4;
 	ELSE
-		PERFORM @home@.palisade_check_connection(true), set_config('palisade.changed', '', true), set_config('palisade.freed', '', true);
-		changed := @home@.palisade_changed_tables();
+		PERFORM @_check_connection(true), set_config('palisade.changed', '', true), set_config('palisade.freed', '', true);
+		changed := @_changed_tables();
 		IF changed <> '{}' AND TG_TAG ^@ 'ALTER' THEN
-			locked := @home@.palisade_locked_tables('AccessExclusiveLock');
-			before := @home@.palisade_describe(changed, @home@.palisade_present_parents(changed), locked);
-			PERFORM @home@.palisade_check_alter(TG_TAG, changed, before, locked) WHERE before IS NOT NULL;
+			locked := @_locked_tables('AccessExclusiveLock');
+			before := @_describe(changed, @_present_parents(changed), locked);
+			PERFORM @_check_alter(TG_TAG, changed, before, locked) WHERE before IS NOT NULL;
 		END IF;
-		PERFORM @home@.palisade_check_newcomers(TG_TAG, changed) WHERE changed <> '{}';
+		PERFORM @_check_newcomers(TG_TAG, changed) WHERE changed <> '{}';
 	END IF;
 END
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_rule_of(target oid) RETURNS text LANGUAGE plpgsql STABLE AS $$
 BEGIN
-	RETURN (SELECT arguments[1] FROM @home@.palisade_triggers() WHERE relation = target AND is_strict ORDER BY is_for_rows LIMIT 1);
+	RETURN (SELECT arguments[1] FROM @_triggers() WHERE relation = target AND is_strict ORDER BY is_for_rows LIMIT 1);
 END
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_check_change(target text, tag text, rule text) RETURNS void LANGUAGE sql STRICT AS
-$$ SELECT @home@.palisade_check_rule(format('%s with %s', target, tag), rule::jsonb) $$;
+$$ SELECT @_check_rule(format('%s with %s', target, tag), rule::jsonb) $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_check_connection(is_end boolean) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -1996,10 +2021,10 @@ DECLARE
 	holds text := set_config('palisade.hold', NULL, true);
 BEGIN
 	IF holds <> '' AND is_end THEN
-		PERFORM @home@.palisade_token_for('{}'::jsonb);
+		PERFORM @_token_for('{}'::jsonb);
 	ELSIF holds <> '' THEN
-		PERFORM @home@.palisade_reject_connection(cluster, lock, slot, token, mark)
-			FROM @home@.palisade_holds(holds) JOIN @home@.palisade_marks USING (cluster, lock, slot) WHERE token < mark;
+		PERFORM @_reject_connection(cluster, lock, slot, token, mark)
+			FROM @_holds(holds) JOIN @_marks USING (cluster, lock, slot) WHERE token < mark;
 	END IF;
 END
 $$;
@@ -2020,31 +2045,31 @@ $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_present_parents(tables oid[]) RETURNS oid[] LANGUAGE plpgsql AS $$
 BEGIN
-	RETURN ARRAY(SELECT DISTINCT parent FROM unnest(tables) AS id, @home@.palisade_parents(id) AS parent);
+	RETURN ARRAY(SELECT DISTINCT parent FROM unnest(tables) AS id, @_parents(id) AS parent);
 END
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_describe(changed oid[], new_parents oid[], locked oid[]) RETURNS jsonb
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	parents oid[] := new_parents || ARRAY(SELECT DISTINCT parent FROM unnest(changed) AS id, @home@.palisade_parents(id) AS parent);
+	parents oid[] := new_parents || ARRAY(SELECT DISTINCT parent FROM unnest(changed) AS id, @_parents(id) AS parent);
 BEGIN
 	RETURN (WITH protected AS (
-			SELECT DISTINCT ON (relation) relation AS id, arguments[1] AS rule FROM @home@.palisade_triggers()
+			SELECT DISTINCT ON (relation) relation AS id, arguments[1] AS rule FROM @_triggers()
 				WHERE relation = ANY (changed || parents) AND is_strict ORDER BY relation, is_for_rows
 		), covered AS (
-			SELECT id, rule FROM protected, @home@.palisade_parents(id) AS parent
+			SELECT id, rule FROM protected, @_parents(id) AS parent
 				WHERE parent IN (SELECT unnest(changed)) AND (parent, rule) IN (TABLE protected)
 		)
-		SELECT jsonb_object_agg(id, jsonb_build_object('rule', rule, 'shape', @home@.palisade_shape(id),
-				'children', ARRAY(SELECT child FROM unnest(locked) AS child, @home@.palisade_parents(child) AS parent WHERE parent = id)))
+		SELECT jsonb_object_agg(id, jsonb_build_object('rule', rule, 'shape', @_shape(id),
+				'children', ARRAY(SELECT child FROM unnest(locked) AS child, @_parents(child) AS parent WHERE parent = id)))
 			FROM (TABLE protected EXCEPT TABLE covered) AS described);
 END
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_is_filled(target oid) RETURNS boolean LANGUAGE sql AS $$
-	SELECT EXISTS (SELECT FROM pg_class WHERE oid = ANY (ARRAY(SELECT @home@.palisade_family(target::regclass)::oid)) AND relkind = 'f')
-		OR EXISTS (SELECT FROM @home@.palisade_family(target::regclass) AS member WHERE pg_relation_size(member) > 0)
+	SELECT EXISTS (SELECT FROM pg_class WHERE oid = ANY (ARRAY(SELECT @_family(target::regclass)::oid)) AND relkind = 'f')
+		OR EXISTS (SELECT FROM @_family(target::regclass) AS member WHERE pg_relation_size(member) > 0)
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_check_detach() RETURNS void
@@ -2058,18 +2083,18 @@ BEGIN
 	FOR partition IN
 		SELECT min(c.oid) FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace JOIN pg_inherits ON inhrelid = c.oid
 			WHERE relname = named[last]::name AND nspname = coalesce(named[last - 1]::name, nspname)
-			HAVING every(@home@.palisade_rule_of(inhparent) IS NOT NULL) AND count(DISTINCT @home@.palisade_rule_of(inhparent)) = 1
+			HAVING every(@_rule_of(inhparent) IS NOT NULL) AND count(DISTINCT @_rule_of(inhparent)) = 1
 	LOOP
-		PERFORM @home@.palisade_check_change(partition::regclass::text, 'ALTER TABLE', @home@.palisade_rule_of(partition))
-			WHERE @home@.palisade_is_filled(partition);
+		PERFORM @_check_change(partition::regclass::text, 'ALTER TABLE', @_rule_of(partition))
+			WHERE @_is_filled(partition);
 	END LOOP;
 END
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_check_drops(tag text) RETURNS void LANGUAGE plpgsql STABLE AS $$
 BEGIN
-	PERFORM @home@.palisade_check_change(object_identity, tag, coalesce(@home@.palisade_rule_of(objid),
-			(SELECT rule::text FROM @home@.palisade_stored_rules(address_names[2:2]::name[]) AS r WHERE r.schema_name = address_names[1])))
+	PERFORM @_check_change(object_identity, tag, coalesce(@_rule_of(objid),
+			(SELECT rule::text FROM @_stored_rules(address_names[2:2]::name[]) AS r WHERE r.schema_name = address_names[1])))
 		FROM pg_event_trigger_dropped_objects() WHERE object_type IN ('table', 'table column', 'foreign table') AND NOT is_temporary;
 	PERFORM set_config('palisade.stripped', array_agg(c.oid)::text, true)
 		FROM pg_event_trigger_dropped_objects() JOIN pg_namespace AS n ON nspname = address_names[1]
@@ -2096,16 +2121,16 @@ BEGIN
 				THEN ARRAY(SELECT c.oid FROM pg_class AS c JOIN pg_type AS t ON t.oid = reloftype WHERE typrelid = command.objid)
 		END;
 		altered := altered || ARRAY(SELECT command.objid WHERE command.command_tag = 'ALTER TABLE');
-		PERFORM @home@.palisade_check_schema(command.objid) WHERE command.object_type = 'schema';
+		PERFORM @_check_schema(command.objid) WHERE command.object_type = 'schema';
 	END LOOP;
-	PERFORM @home@.palisade_check_catalog(named, false);
-	altered := ARRAY(SELECT id FROM unnest(altered) AS id, @home@.palisade_rule_of(id) AS own
-		WHERE own = ALL (SELECT rule::text FROM @home@.palisade_rules_of(ARRAY[id])) AND own IS NOT NULL);
+	PERFORM @_check_catalog(named, false);
+	altered := ARRAY(SELECT id FROM unnest(altered) AS id, @_rule_of(id) AS own
+		WHERE own = ALL (SELECT rule::text FROM @_rules_of(ARRAY[id])) AND own IS NOT NULL);
 	IF altered <> '{}' THEN
 		named := ARRAY(SELECT unnest(named) EXCEPT SELECT unnest(altered)) || ARRAY(SELECT child
-			FROM unnest(@home@.palisade_locked_tables(NULL::text)) AS child, @home@.palisade_parents(child) AS parent WHERE parent = ANY (altered));
+			FROM unnest(@_locked_tables(NULL::text)) AS child, @_parents(child) AS parent WHERE parent = ANY (altered));
 	END IF;
-	RETURN ARRAY(SELECT @home@.palisade_family(item::regclass)::oid FROM unnest(named) AS item UNION SELECT unnest(altered));
+	RETURN ARRAY(SELECT @_family(item::regclass)::oid FROM unnest(named) AS item UNION SELECT unnest(altered));
 END
 $$;
 
@@ -2114,18 +2139,18 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	moved record;
 BEGIN
-	PERFORM @home@.palisade_check_change(value->'shape'->>'name', tag, value->>'rule') FROM jsonb_each(before)
-		WHERE key::oid = ANY (changed) AND NOT @home@.palisade_shape(key::oid) @> (value->'shape');
+	PERFORM @_check_change(value->'shape'->>'name', tag, value->>'rule') FROM jsonb_each(before)
+		WHERE key::oid = ANY (changed) AND NOT @_shape(key::oid) @> (value->'shape');
 	FOR moved IN
 		SELECT parent, child, is_now IS NULL AS has_left
 			FROM (SELECT key::oid, id::oid, true FROM jsonb_each(before), jsonb_array_elements_text(value->'children') AS id)
 					AS earlier(parent, child, was)
-				FULL JOIN (SELECT parent, child, true FROM unnest(locked) AS child, @home@.palisade_parents(child) AS parent
+				FULL JOIN (SELECT parent, child, true FROM unnest(locked) AS child, @_parents(child) AS parent
 					WHERE before->parent::text IS NOT NULL) AS later(parent, child, is_now) USING (parent, child)
 			WHERE was IS DISTINCT FROM is_now AND ARRAY[parent, child] && changed
 	LOOP
-		IF @home@.palisade_is_filled(moved.child) THEN
-			PERFORM @home@.palisade_check_change(moved.parent::regclass::text, tag, before->moved.parent::text->>'rule');
+		IF @_is_filled(moved.child) THEN
+			PERFORM @_check_change(moved.parent::regclass::text, tag, before->moved.parent::text->>'rule');
 		ELSIF moved.has_left THEN
 			PERFORM set_config('palisade.freed', ARRAY[moved.child]::text, true);
 		END IF;
@@ -2138,11 +2163,11 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	protection record;
 BEGIN
-	FOR protection IN SELECT * FROM @home@.palisade_roots(changed) LOOP
-		PERFORM @home@.palisade_check_change(member::text, tag, protection.arguments[1])
-			FROM @home@.palisade_lacking(protection.root, protection.arguments, true, changed)
+	FOR protection IN SELECT * FROM @_roots(changed) LOOP
+		PERFORM @_check_change(member::text, tag, protection.arguments[1])
+			FROM @_lacking(protection.root, protection.arguments, true, changed)
 			WHERE protection.is_strict AND tag NOT LIKE '% TRIGGER' AND NOT for_rows
-				AND @home@.palisade_is_filled(member::oid);
+				AND @_is_filled(member::oid);
 		PERFORM set_config('palisade.changed', changed::text, true);
 	END LOOP;
 END
@@ -2167,37 +2192,37 @@ DECLARE
 	named text[];
 	is_protected boolean;
 BEGIN
-	IF NOT @home@.palisade_has_old_snapshot() THEN
+	IF NOT @_has_old_snapshot() THEN
 		RETURN;
 	END IF;
-	FOREACH item IN ARRAY @home@.palisade_ancestors(tables) LOOP
+	FOREACH item IN ARRAY @_ancestors(tables) LOOP
 		named := (pg_identify_object_as_address('pg_class'::regclass, item, 0)).object_names;
-		is_protected := are_protected OR @home@.palisade_rule_of(item) IS NOT NULL OR (to_regclass('@home@.palisade_rules') IS NOT NULL
-			AND EXISTS (SELECT FROM @home@.palisade_rules WHERE schema_name = named[1] AND table_name = named[2]));
+		is_protected := are_protected OR @_rule_of(item) IS NOT NULL OR (to_regclass('@_rules') IS NOT NULL
+			AND EXISTS (SELECT FROM @_rules WHERE schema_name = named[1] AND table_name = named[2]));
 		CONTINUE WHEN NOT is_protected;
-		PERFORM @home@.palisade_refuse_snapshot(item::regclass::text)
+		PERFORM @_refuse_snapshot(item::regclass::text)
 			WHERE ARRAY(SELECT c.oid FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace
 					WHERE nspname = named[1] AND relname = named[2]) <> ARRAY[item] AND named[1] !~ '^pg_temp'
 				OR EXISTS (SELECT FROM pg_trigger AS t WHERE tgrelid = item AND tgname ^@ 'palisade_'
 					AND (pg_get_triggerdef(t.oid) IS NULL OR (tgparentid <> 0 AND tgparentid NOT IN (SELECT oid FROM pg_trigger WHERE oid = t.tgparentid))))
 				OR (item = ANY (tables) AND EXISTS (
-					SELECT relid::oid FROM pg_partition_tree(item) EXCEPT SELECT @home@.palisade_family(item::regclass)::oid));
+					SELECT relid::oid FROM pg_partition_tree(item) EXCEPT SELECT @_family(item::regclass)::oid));
 	END LOOP;
 END
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_check_schema(schema oid) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-	IF @home@.palisade_has_old_snapshot() AND to_regclass('@home@.palisade_rules') IS NOT NULL AND has_schema_privilege(schema, 'USAGE') THEN
-		PERFORM @home@.palisade_check_catalog(array_remove(ARRAY(SELECT to_regclass(format('%I.%I', schema_name, table_name))::oid
-			FROM @home@.palisade_rules WHERE quote_ident(schema_name) = schema::regnamespace::text), NULL), true);
+	IF @_has_old_snapshot() AND to_regclass('@_rules') IS NOT NULL AND has_schema_privilege(schema, 'USAGE') THEN
+		PERFORM @_check_catalog(array_remove(ARRAY(SELECT to_regclass(format('%I.%I', schema_name, table_name))::oid
+			FROM @_rules WHERE quote_ident(schema_name) = schema::regnamespace::text), NULL), true);
 	END IF;
 END
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_check_dropped_catalog() RETURNS void LANGUAGE sql STABLE AS $$
-	SELECT @home@.palisade_refuse_snapshot(object_identity) FROM pg_event_trigger_dropped_objects()
-		WHERE @home@.palisade_has_old_snapshot() AND object_type = 'trigger' AND NOT original AND address_names[3] ^@ 'palisade_guard'
+	SELECT @_refuse_snapshot(object_identity) FROM pg_event_trigger_dropped_objects()
+		WHERE @_has_old_snapshot() AND object_type = 'trigger' AND NOT original AND address_names[3] ^@ 'palisade_guard'
 			AND NOT EXISTS (SELECT FROM pg_trigger WHERE oid = objid)
 $$;
 
@@ -2214,16 +2239,16 @@ BEGIN
 	ELSIF TG_EVENT = 'ddl_command_start' THEN
 		PERFORM set_config('palisade.stripped', '', true);
 		IF TG_TAG IN ('DROP TRIGGER', 'ALTER TABLE') AND strpos(current_query(), 'palisade_guard') > 0 THEN
-			PERFORM @home@.palisade_answer_to_name();
+			PERFORM @_answer_to_name();
 		END IF;
 	ELSIF changed IS NOT NULL THEN
-		PERFORM @home@.palisade_merge_trigger(objid) FROM pg_event_trigger_ddl_commands() WHERE command_tag = 'CREATE TRIGGER';
-		PERFORM @home@.palisade_repair(root, arguments, is_strict, CASE WHEN is_strict THEN changed ELSE array_remove(changed, root::oid) END)
-			FROM @home@.palisade_roots(changed) WHERE is_strict OR TG_TAG NOT LIKE '% TRIGGER';
-		PERFORM @home@.palisade_unprotect(id::regclass) FROM unnest(freed) AS id
-			WHERE NOT EXISTS (SELECT FROM @home@.palisade_rules_of(ARRAY[id]))
+		PERFORM @_merge_trigger(objid) FROM pg_event_trigger_ddl_commands() WHERE command_tag = 'CREATE TRIGGER';
+		PERFORM @_repair(root, arguments, is_strict, CASE WHEN is_strict THEN changed ELSE array_remove(changed, root::oid) END)
+			FROM @_roots(changed) WHERE is_strict OR TG_TAG NOT LIKE '% TRIGGER';
+		PERFORM @_unprotect(id::regclass) FROM unnest(freed) AS id
+			WHERE NOT EXISTS (SELECT FROM @_rules_of(ARRAY[id]))
 				AND NOT EXISTS (SELECT FROM pg_inherits WHERE inhrelid = id);
-		IF TG_TAG = 'DROP TRIGGER' AND EXISTS (SELECT FROM @home@.palisade_roots(changed) WHERE is_strict) THEN
+		IF TG_TAG = 'DROP TRIGGER' AND EXISTS (SELECT FROM @_roots(changed) WHERE is_strict) THEN
 			RAISE NOTICE 'palisade: the table stays protected; to change that, run `palisade fence unprotect`';
 		END IF;
 	END IF;
@@ -2234,12 +2259,12 @@ CREATE OR REPLACE FUNCTION @home@.palisade_merge_trigger(created oid) RETURNS vo
 DECLARE
 	pair record;
 BEGIN
-	SELECT relation, name, tgname INTO pair FROM pg_trigger AS t JOIN pg_class AS c ON c.oid = tgrelid JOIN @home@.palisade_triggers() ON relation = tgrelid
-		WHERE t.oid = created AND tgname ^@ 'palisade_guard' AND @home@.palisade_is_own_name(tgname) AND pg_has_role(relowner, 'USAGE')
+	SELECT relation, name, tgname INTO pair FROM pg_trigger AS t JOIN pg_class AS c ON c.oid = tgrelid JOIN @_triggers() ON relation = tgrelid
+		WHERE t.oid = created AND tgname ^@ 'palisade_guard' AND @_is_own_name(tgname) AND pg_has_role(relowner, 'USAGE')
 			AND name ^@ 'palisade_guard' AND name <> tgname AND is_for_rows = (tgtype & 1 = 1) AND is_strict AND NOT is_clone;
 	IF FOUND THEN
-		PERFORM @home@.palisade_drop_trigger(pair.relation, pair.tgname);
-		PERFORM @home@.palisade_rename_trigger(pair.relation, pair.name, pair.tgname);
+		PERFORM @_drop_trigger(pair.relation, pair.tgname);
+		PERFORM @_rename_trigger(pair.relation, pair.name, pair.tgname);
 	END IF;
 END
 $$;
@@ -2256,12 +2281,12 @@ BEGIN
 			) AS words(wanted, target)
 			JOIN pg_class AS c ON relname = substring(target, '[^.]*$')::name AND pg_has_role(relowner, 'USAGE')
 			JOIN pg_namespace AS n ON n.oid = relnamespace AND target IN (relname, nspname || '.' || relname)
-			JOIN @home@.palisade_triggers() ON relation = c.oid AND NOT is_clone
+			JOIN @_triggers() ON relation = c.oid AND NOT is_clone
 			WHERE regexp_replace(name, '_[0-9a-f]{12,}$', '') = regexp_replace(wanted, '_[0-9a-f]{12,}$', '')
 				AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgname = wanted)
-				AND (substring(name, '_([0-9a-f]{12,})$') COLLATE "C" >= @home@.palisade_suffix(statement_timestamp())) IS NOT TRUE
+				AND (substring(name, '_([0-9a-f]{12,})$') COLLATE "C" >= @_suffix(statement_timestamp())) IS NOT TRUE
 	LOOP
-		PERFORM @home@.palisade_rename_trigger(named.relation, named.name, named.wanted::name);
+		PERFORM @_rename_trigger(named.relation, named.name, named.wanted::name);
 	END LOOP;
 END
 $$;
@@ -2281,12 +2306,12 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_missing_events() RETURNS TABLE (name text, event text, function regprocedure)
 LANGUAGE sql STABLE AS $$
 	SELECT name, event, function FROM (VALUES
-			('start_check', 'ddl_command_start', '@home@.palisade_check_ddl()'::regprocedure),
-			('start_repair', 'ddl_command_start', '@home@.palisade_protect_children()'),
-			('drop_check', 'sql_drop', '@home@.palisade_check_ddl()'),
-			('rewrite_check', 'table_rewrite', '@home@.palisade_check_ddl()'),
-			('end_check', 'ddl_command_end', '@home@.palisade_check_ddl()'),
-			('end_repair', 'ddl_command_end', '@home@.palisade_protect_children()')
+			('start_check', 'ddl_command_start', '@_check_ddl()'::regprocedure),
+			('start_repair', 'ddl_command_start', '@_protect_children()'),
+			('drop_check', 'sql_drop', '@_check_ddl()'),
+			('rewrite_check', 'table_rewrite', '@_check_ddl()'),
+			('end_check', 'ddl_command_end', '@_check_ddl()'),
+			('end_repair', 'ddl_command_end', '@_protect_children()')
 		) AS needed(suffix, event, function), concat(left('@home@', 40), '_', suffix) AS name
 		WHERE NOT EXISTS (SELECT FROM pg_event_trigger WHERE evtname = name AND evtfoid = function AND evtenabled IN ('A', 'O'))
 $$;
@@ -2294,7 +2319,7 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_is_ddl_fenced() RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-	RETURN current_setting('event_triggers', true) IS DISTINCT FROM 'off' AND NOT EXISTS (SELECT FROM @home@.palisade_missing_events());
+	RETURN current_setting('event_triggers', true) IS DISTINCT FROM 'off' AND NOT EXISTS (SELECT FROM @_missing_events());
 END
 $$;
 
@@ -2302,10 +2327,10 @@ CREATE OR REPLACE FUNCTION @home@.palisade_watch_ddl() RETURNS boolean LANGUAGE 
 DECLARE
 	missing record;
 BEGIN
-	FOR missing IN SELECT * FROM @home@.palisade_missing_events() LOOP
+	FOR missing IN SELECT * FROM @_missing_events() LOOP
 		PERFORM FROM pg_roles WHERE NOT rolsuper AND rolname <> current_user AND oid IN (
-			SELECT proowner FROM @home@.palisade_functions() WHERE pronamespace = '@home@'::regnamespace
-			UNION SELECT relowner FROM @home@.palisade_relations() WHERE relnamespace = '@home@'::regnamespace);
+			SELECT proowner FROM @_functions() WHERE pronamespace = '@home@'::regnamespace
+			UNION SELECT relowner FROM @_relations() WHERE relnamespace = '@home@'::regnamespace);
 		IF FOUND THEN
 			RAISE insufficient_privilege;
 		END IF;
@@ -2328,7 +2353,7 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_schemas() RETURNS oid[] LANGUAGE plpgsql STABLE AS $$
 BEGIN
 	RETURN ARRAY(SELECT pronamespace FROM pg_proc WHERE proname = 'palisade_version' AND strpos(prosrc, '/* in @home@ */') > 0
-		AND (pronamespace = '@home@'::regnamespace OR has_table_privilege(proowner, to_regclass('@home@.palisade_marks'), 'UPDATE') IS NOT FALSE));
+		AND (pronamespace = '@home@'::regnamespace OR has_table_privilege(proowner, to_regclass('@_marks'), 'UPDATE') IS NOT FALSE));
 END
 $$;
 
@@ -2348,14 +2373,14 @@ BEGIN
 		RETURN;
 	END IF;
 	IF to_regclass(front || '.palisade_marks') IS NULL THEN
-		EXECUTE format('CREATE VIEW %s.palisade_marks AS TABLE @home@.palisade_marks', front);
-		PERFORM @home@.palisade_revoke_defaults(to_regclass(front || '.palisade_marks'));
+		EXECUTE format('CREATE VIEW %s.palisade_marks AS TABLE @_marks', front);
+		PERFORM @_revoke_defaults(to_regclass(front || '.palisade_marks'));
 	END IF;
 	FOR original IN
-		SELECT oid, format('%s.%I(%s)', front, proname, oidvectortypes(proargtypes)) AS alias FROM @home@.palisade_functions()
-			WHERE pronamespace = '@home@'::regnamespace AND @home@.palisade_has_alias(proname)
+		SELECT oid, format('%s.%I(%s)', front, proname, oidvectortypes(proargtypes)) AS alias FROM @_functions()
+			WHERE pronamespace = '@home@'::regnamespace AND @_has_alias(proname)
 	LOOP
-		EXECUTE @home@.palisade_alias(original.oid, front);
+		EXECUTE @_alias(original.oid, front);
 		EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO PUBLIC', original.alias);
 		EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO %s WITH GRANT OPTION', original.alias,
 			(SELECT nspowner::regrole FROM pg_namespace WHERE oid = front));
@@ -2372,14 +2397,14 @@ DECLARE
 BEGIN
 	SELECT n.oid, t.relowner INTO front, heir FROM pg_class AS t JOIN pg_namespace AS n ON n.oid = t.relnamespace
 			JOIN pg_proc AS alias ON alias.pronamespace = n.oid AND alias.proname = 'palisade_version'
-			JOIN pg_proc AS own ON own.oid = '@home@.palisade_version()'::regprocedure AND own.proowner = alias.proowner AND own.oid <> alias.oid
+			JOIN pg_proc AS own ON own.oid = '@_version()'::regprocedure AND own.proowner = alias.proowner AND own.oid <> alias.oid
 		WHERE t.oid = target AND pg_has_role(own.proowner, 'USAGE') AND has_schema_privilege(t.relowner, n.oid, 'CREATE')
 			AND NOT pg_has_role(t.relowner, nspowner, 'USAGE') AND NOT pg_has_role(t.relowner, own.proowner, 'USAGE')
-			AND has_table_privilege(t.relowner, '@home@.palisade_marks', 'UPDATE');
+			AND has_table_privilege(t.relowner, '@_marks', 'UPDATE');
 	FOR item IN
-		SELECT format('ALTER FUNCTION %s OWNER TO %s', oid::regprocedure, heir) FROM @home@.palisade_functions() WHERE pronamespace = front
-		UNION ALL SELECT format('GRANT DELETE ON @home@.palisade_marks TO %s; ALTER VIEW %s OWNER TO %1$s', heir, oid::regclass)
-			FROM @home@.palisade_relations() WHERE relnamespace = front AND relkind = 'v'
+		SELECT format('ALTER FUNCTION %s OWNER TO %s', oid::regprocedure, heir) FROM @_functions() WHERE pronamespace = front
+		UNION ALL SELECT format('GRANT DELETE ON @_marks TO %s; ALTER VIEW %s OWNER TO %1$s', heir, oid::regclass)
+			FROM @_relations() WHERE relnamespace = front AND relkind = 'v'
 	LOOP
 		EXECUTE item;
 	END LOOP;
@@ -2407,27 +2432,27 @@ $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_announce(high_key int, low_key int, token bigint) RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS
-$$ SELECT @home@.palisade_limit_idle_time('', @home@.palisade_show_token((high_key::bigint << 31) + low_key, token)) $$;
+$$ SELECT @_limit_idle_time('', @_show_token((high_key::bigint << 31) + low_key, token)) $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_take_over(
 	of_cluster text, of_lock text, of_slot bigint, token bigint, high_key int, low_key int
-) RETURNS void LANGUAGE sql AS $$ SELECT @home@.palisade_insist(of_cluster, of_lock, of_slot, token, true) $$;
+) RETURNS void LANGUAGE sql AS $$ SELECT @_insist(of_cluster, of_lock, of_slot, token, true) $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_add_triggers(target regclass, call text, row_condition text) RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-	SELECT @home@.palisade_set_triggers(ARRAY[target], array_agg(replace(word[1], '''''', '''')), call ^@ 'palisade_guard')
+	SELECT @_set_triggers(ARRAY[target], array_agg(replace(word[1], '''''', '''')), call ^@ 'palisade_guard')
 		FROM regexp_matches(call, $pattern$'(([^']|'')*)'$pattern$, 'g') AS word
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_protections()
 RETURNS TABLE (name text, relation regclass, rule text, is_stored boolean, lacks_event_triggers boolean, gaps regclass[])
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$ SELECT * FROM @home@.palisade_protections_of(NULL) $$;
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$ SELECT * FROM @_protections_of(NULL) $$;
 
 DO $$
 DECLARE
 	old regprocedure;
 BEGIN
-	FOR old IN SELECT to_regprocedure('@home@.palisade_' || signature) FROM unnest(ARRAY['make_room()', 'describe(oid[], oid[])',
+	FOR old IN SELECT to_regprocedure('@_' || signature) FROM unnest(ARRAY['make_room()', 'describe(oid[], oid[])',
 		'missing(regclass, text[], boolean)', 'repairs(regclass, text[], boolean)', 'set_triggers(regclass[], text[], boolean)',
 		'definition(regclass, "char", boolean, regproc, text[], boolean)', 'check_alter(text, oid[], jsonb)', 'moved_children(jsonb, oid[])',
 		'is_test_write(text[], text)'
@@ -2445,13 +2470,13 @@ CREATE OR REPLACE FUNCTION @home@.palisade_functions()
 RETURNS TABLE (oid oid, proname name, pronamespace oid, proowner oid, proargtypes oidvector) LANGUAGE sql STABLE AS $$
 	SELECT p.oid, p.proname, p.pronamespace, p.proowner, p.proargtypes FROM pg_proc AS own JOIN pg_proc AS p USING (proname, proargtypes)
 		WHERE own.pronamespace = '@home@'::regnamespace AND proname = ANY ('@functions@'::name[])
-			AND (p.oid = own.oid OR (p.pronamespace = ANY (@home@.palisade_schemas()) AND @home@.palisade_has_alias(proname)))
+			AND (p.oid = own.oid OR (p.pronamespace = ANY (@_schemas()) AND @_has_alias(proname)))
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_relations()
 RETURNS TABLE (oid oid, relname name, relnamespace oid, relowner oid, relkind "char") LANGUAGE sql STABLE AS $$
 	SELECT oid, relname, relnamespace, relowner, relkind FROM pg_class
-		WHERE (relname = 'palisade_marks' AND relnamespace = ANY (@home@.palisade_schemas()))
+		WHERE (relname = 'palisade_marks' AND relnamespace = ANY (@_schemas()))
 			OR (relname ~ '^palisade_(rules|late_(token|count)_[1-8]|count_[0-9]+_[1-8]|marks_(pace|wait|(by_id|by_token|closed)_[0-9]+))$'
 				AND relnamespace = '@home@'::regnamespace)
 $$;
@@ -2461,22 +2486,22 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	earlier regclass := to_regclass(front || '.palisade_marks');
 BEGIN
-	IF to_regclass('@home@.palisade_marks') IS NULL AND earlier IS NULL THEN
-		PERFORM @home@.palisade_create_marks();
-	ELSIF to_regclass('@home@.palisade_marks') IS NULL THEN
+	IF to_regclass('@_marks') IS NULL AND earlier IS NULL THEN
+		PERFORM @_create_marks();
+	ELSIF to_regclass('@_marks') IS NULL THEN
 		IF NOT has_schema_privilege(front, 'CREATE') THEN
 			RAISE insufficient_privilege USING MESSAGE = format('permission denied for schema %s', front);
 		END IF;
-		PERFORM @home@.palisade_lock_tables(ARRAY[earlier], 'ACCESS EXCLUSIVE'), set_config('palisade.upgrading', 'on', true);
-		PERFORM @home@.palisade_move_marks(earlier);
+		PERFORM @_lock_tables(ARRAY[earlier], 'ACCESS EXCLUSIVE'), set_config('palisade.upgrading', 'on', true);
+		PERFORM @_move_marks(earlier);
 	END IF;
-	PERFORM @home@.palisade_add_aliases(front);
-	PERFORM @home@.palisade_set_rights(front, owner);
-	PERFORM @home@.palisade_guard_tables();
-	PERFORM @home@.palisade_drop_events(front) WHERE front IS NOT NULL;
-	IF EXISTS (SELECT FROM pg_trigger JOIN @home@.palisade_functions() AS f ON f.oid = tgfoid WHERE proname ~ '_(guard|require)$') THEN
-		PERFORM @home@.palisade_watch_ddl();
-		PERFORM @home@.palisade_adopt_rules(), @home@.palisade_warn_of_bypasses();
+	PERFORM @_add_aliases(front);
+	PERFORM @_set_rights(front, owner);
+	PERFORM @_guard_tables();
+	PERFORM @_drop_events(front) WHERE front IS NOT NULL;
+	IF EXISTS (SELECT FROM pg_trigger JOIN @_functions() AS f ON f.oid = tgfoid WHERE proname ~ '_(guard|require)$') THEN
+		PERFORM @_watch_ddl();
+		PERFORM @_adopt_rules(), @_warn_of_bypasses();
 	END IF;
 END
 $$;
@@ -2489,21 +2514,21 @@ DECLARE
 	item text;
 BEGIN
 	FOR item IN
-		SELECT format('ALTER TABLE %s OWNER TO %s', oid::regclass, owner) FROM @home@.palisade_relations()
+		SELECT format('ALTER TABLE %s OWNER TO %s', oid::regclass, owner) FROM @_relations()
 			WHERE relowner <> owner AND (relnamespace = places[1] OR (relnamespace = front AND relowner = installer))
-		UNION ALL SELECT format('ALTER FUNCTION %s OWNER TO %s', oid::regprocedure, owner) FROM @home@.palisade_functions()
+		UNION ALL SELECT format('ALTER FUNCTION %s OWNER TO %s', oid::regprocedure, owner) FROM @_functions()
 			WHERE proowner <> owner AND pg_has_role(proowner, 'USAGE') AND (pronamespace = places[1] OR (pronamespace = front AND proowner = installer))
-		UNION ALL SELECT format('GRANT EXECUTE ON FUNCTION %s TO PUBLIC', oid::regprocedure) FROM @home@.palisade_functions()
+		UNION ALL SELECT format('GRANT EXECUTE ON FUNCTION %s TO PUBLIC', oid::regprocedure) FROM @_functions()
 			WHERE pronamespace = places[1] AND NOT has_function_privilege('public', oid, 'EXECUTE')
-		UNION ALL SELECT format('GRANT SELECT ON %s TO PUBLIC', oid::regclass) FROM @home@.palisade_relations()
+		UNION ALL SELECT format('GRANT SELECT ON %s TO PUBLIC', oid::regclass) FROM @_relations()
 			WHERE relname = 'palisade_marks' AND pg_has_role(relowner, 'USAGE') AND NOT has_table_privilege('public', oid, 'SELECT')
-		UNION ALL SELECT 'GRANT USAGE ON SCHEMA @home@ TO PUBLIC' WHERE @home@.palisade_has_own_schema()
-		UNION ALL SELECT format('REVOKE CREATE ON SCHEMA @home@ FROM %s', @home@.palisade_grantee(grantee))
-			FROM pg_namespace, aclexplode(nspacl) WHERE oid = places[1] AND grantee <> nspowner AND @home@.palisade_has_own_schema()
+		UNION ALL SELECT 'GRANT USAGE ON SCHEMA @home@ TO PUBLIC' WHERE @_has_own_schema()
+		UNION ALL SELECT format('REVOKE CREATE ON SCHEMA @home@ FROM %s', @_grantee(grantee))
+			FROM pg_namespace, aclexplode(nspacl) WHERE oid = places[1] AND grantee <> nspowner AND @_has_own_schema()
 	LOOP
 		EXECUTE item;
 	END LOOP;
-	PERFORM @home@.palisade_revoke_all(oid::regclass) FROM @home@.palisade_relations() WHERE relname !~ '^palisade_(marks$|count_)';
+	PERFORM @_revoke_all(oid::regclass) FROM @_relations() WHERE relname !~ '^palisade_(marks$|count_)';
 END
 $$;
 
@@ -2518,7 +2543,7 @@ DECLARE
 	item name;
 BEGIN
 	FOR item IN
-		SELECT evtname FROM pg_event_trigger JOIN @home@.palisade_functions() AS f ON f.oid = evtfoid
+		SELECT evtname FROM pg_event_trigger JOIN @_functions() AS f ON f.oid = evtfoid
 			WHERE front IS NULL OR (pronamespace = front AND evtname ~ '^palisade_(protect_children$|start |stop |drop )')
 	LOOP
 		EXECUTE format('DROP EVENT TRIGGER %I', item);
@@ -2531,9 +2556,9 @@ DECLARE
 	exposed text;
 BEGIN
 	SELECT string_agg(DISTINCT tgrelid::regclass::text, ', ') INTO exposed FROM pg_trigger AS t
-		WHERE tgfoid IN (SELECT oid FROM @home@.palisade_functions() WHERE proname = 'palisade_require') AND EXISTS (
+		WHERE tgfoid IN (SELECT oid FROM @_functions() WHERE proname = 'palisade_require') AND EXISTS (
 			SELECT FROM pg_inherits WHERE t.tgrelid IN (inhrelid, inhparent)
-				AND NOT EXISTS (SELECT FROM @home@.palisade_triggers() WHERE relation = inhrelid AND is_for_rows));
+				AND NOT EXISTS (SELECT FROM @_triggers() WHERE relation = inhrelid AND is_for_rows));
 	IF exposed IS NOT NULL THEN
 		RAISE WARNING 'palisade: writes through a parent or a partition can bypass the triggers of %; call palisade_protect', exposed;
 	END IF;
@@ -2542,24 +2567,24 @@ $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_uninstall() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	functions oid[] := ARRAY(SELECT oid FROM @home@.palisade_functions());
+	functions oid[] := ARRAY(SELECT oid FROM @_functions());
 	drops text[];
 	item text;
 BEGIN
-	IF NOT pg_has_role((SELECT proowner FROM pg_proc WHERE oid = '@home@.palisade_uninstall()'::regprocedure), 'USAGE') THEN
+	IF NOT pg_has_role((SELECT proowner FROM pg_proc WHERE oid = '@_uninstall()'::regprocedure), 'USAGE') THEN
 		RAISE insufficient_privilege USING MESSAGE = 'palisade: only the role that has installed the fence can remove it';
 	END IF;
 	PERFORM pg_advisory_xact_lock(hashtextextended('palisade_marks', 0));
-	PERFORM @home@.palisade_lock_tables(ARRAY(SELECT oid::regclass FROM pg_class WHERE relkind IN ('r', 'p', 'v')
-		AND (oid IN (SELECT tgrelid FROM pg_trigger WHERE tgfoid = ANY (functions)) OR oid IN (SELECT oid FROM @home@.palisade_relations()))
+	PERFORM @_lock_tables(ARRAY(SELECT oid::regclass FROM pg_class WHERE relkind IN ('r', 'p', 'v')
+		AND (oid IN (SELECT tgrelid FROM pg_trigger WHERE tgfoid = ANY (functions)) OR oid IN (SELECT oid FROM @_relations()))
 		ORDER BY relname ^@ 'palisade_', relispartition), 'ACCESS EXCLUSIVE');
-	PERFORM @home@.palisade_drop_events(NULL::regnamespace);
+	PERFORM @_drop_events(NULL::regnamespace);
 	drops := ARRAY(SELECT format('TRIGGER %I ON %s', tgname, tgrelid::regclass) FROM pg_trigger
 			WHERE tgfoid = ANY (functions) AND tgparentid = 0)
 		|| ('FUNCTION ' || array_to_string(functions::regprocedure[], ', '))
 		|| ARRAY(SELECT CASE relkind WHEN 'v' THEN 'VIEW ' WHEN 'r' THEN 'TABLE ' ELSE 'SEQUENCE ' END || string_agg(oid::regclass::text, ', ')
-			FROM @home@.palisade_relations() GROUP BY relkind ORDER BY relkind DESC)
-		|| ARRAY(SELECT 'SCHEMA @home@' WHERE @home@.palisade_has_own_schema());
+			FROM @_relations() GROUP BY relkind ORDER BY relkind DESC)
+		|| ARRAY(SELECT 'SCHEMA @home@' WHERE @_has_own_schema());
 	FOREACH item IN ARRAY drops LOOP
 		EXECUTE 'DROP ' || item;
 	END LOOP;
@@ -2568,6 +2593,8 @@ $$;
 
 $functions$;
 names := ARRAY(SELECT name[1] FROM regexp_matches(source, 'REPLACE FUNCTION @home@.([a-z_]+)', 'g') AS name);
+-- To keep this file small, @_ stands for the start of our qualified names.
+source := replace(source, '@_', '@home@.palisade_');
 EXECUTE replace(replace(source, '@functions@', names::text), '@home@', home::text);
 EXECUTE format('SELECT %s.palisade_set_up($1, $2)', home) USING front, owner;
 EXECUTE format('SELECT %s.palisade_add_aliases($1)', home) USING CASE WHEN is_elsewhere THEN callers_schema END;

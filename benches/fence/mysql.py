@@ -7,6 +7,7 @@ It starts a server of its own. That is MariaDB, unless PALISADE_MYSQLD names the
 import argparse
 import contextlib
 import functools
+import os
 import statistics
 import sys
 import time
@@ -32,6 +33,13 @@ SHORT_LOADS = {
     "short transaction": [UPDATE, "SELECT count FROM {table} WHERE id = {row}", UPDATE, UPDATE, INSERT],
     "one UPDATE": [UPDATE],
     "100 INSERTs": [INSERT] * 100,
+}
+BULK_ROWS = 1000
+# The kernel counts CPU time in steps of 10 ms, so each run repeats its statement until the server has used this much.
+BULK_CPU_SECONDS = 0.5
+BULK_LOADS = {
+    "INSERT": "INSERT INTO {table}_log (count) VALUES " + ", ".join(f"({row})" for row in range(BULK_ROWS)),
+    "UPDATE": f"UPDATE {{table}}_log SET count = count + 1 ORDER BY id LIMIT {BULK_ROWS}",
 }
 
 
@@ -135,6 +143,34 @@ def compare_short_loads(socket: str, rounds: int) -> None:
         print(f"{load:17} {median:6.0f} unfenced transactions/s, ratio {statistics.median(ratios):.2f} ({spread})")
 
 
+def cpu_seconds(pid: int) -> float:
+    """Returns the user and system time of all threads of a process."""
+    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+def bulk_cost(db: Any, pid: int, load: str, table: str) -> float:
+    """Returns the server's CPU seconds for a transaction with one bulk statement."""
+    check = [f"CALL palisade_share('{CLUSTER}', 'bench', 0, 1)"] if table == "fenced" else []
+    statements = ["START TRANSACTION", *check, BULK_LOADS[load].format(table=table), "COMMIT"]
+    count, began = 0, cpu_seconds(pid)
+    while (used := cpu_seconds(pid) - began) < BULK_CPU_SECONDS:
+        run(db, *statements)
+        count += 1
+    return used / count
+
+
+def compare_bulk_loads(socket: str, db: Any, rounds: int) -> None:
+    pid = int(Path(socket).with_name("pid").read_text())
+    for load in BULK_LOADS:
+        orders = [("plain", "fenced")[:: (-1) ** number] for number in range(rounds)]
+        costs = [{table: bulk_cost(db, pid, load, table) for table in order} for order in orders]
+        ratios = [cost["fenced"] / cost["plain"] for cost in costs]
+        plain, fenced = (statistics.median(cost[table] for cost in costs) * 1000 for table in ("plain", "fenced"))
+        summary = f"ratio {statistics.median(ratios):.0f} ({min(ratios):.0f} to {max(ratios):.0f})"
+        print(f"{load} of {BULK_ROWS} rows: {plain:.1f} ms of server CPU time unfenced, {fenced:.0f} ms fenced, {summary}")
+
+
 def claim_against_frozen(socket: str, db: Any, token: int) -> float:
     with contextlib.ExitStack() as stack:
         for row in range(CONNECTIONS):
@@ -168,6 +204,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=int, default=5, help="length of each run without --short")
     parser.add_argument("--short", action="store_true", help="measure transactions without sleeps, where the cost shows most")
+    parser.add_argument("--bulk", action="store_true", help="measure the server's CPU time for statements with 1,000 rows")
     arguments = parser.parse_args()
     sys.path.insert(0, str(REPOSITORY / "tests/support"))
     import databases  # type: ignore[import-not-found]
@@ -175,6 +212,9 @@ def main() -> None:
     with databases.mysql() as socket, connect(socket, None) as db:
         set_up(db)
         claim(db, 1)
+        if arguments.bulk:
+            compare_bulk_loads(socket, db, arguments.rounds)
+            return
         if arguments.short:
             compare_short_loads(socket, arguments.rounds)
             return

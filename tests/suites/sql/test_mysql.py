@@ -173,11 +173,11 @@ def test_timeout_of_the_page_ends_a_frozen_transaction(connect):
 
 def test_sql_of_the_page_works(socket, empty):
     run(empty(), "CREATE USER job")
-    protection, claim, check = blocks("mysql.md")
+    protection, claim, check, restore = blocks("mysql.md")
     for text in [(ADAPTERS / "mysql.sql").read_text(), protection.replace("shop.", f"{empty.name}.")]:
         result = client(socket, empty.name, text)
         assert result.returncode == 0, result.stderr
-    result = client(socket, empty.name, claim + check, user="job")
+    result = client(socket, empty.name, claim + check + restore, user="job")
     assert result.returncode == 0, result.stderr
     for statement in ("TRUNCATE orders", "DROP TABLE orders", "ALTER TABLE orders DROP paid", "DROP TRIGGER orders_update"):
         error = client(socket, empty.name, statement, user="job").stderr

@@ -250,21 +250,28 @@ BEGIN
     END IF;
 END//
 
+/*!80000 DROP PROCEDURE IF EXISTS palisade_find_stale */ //
+
 -- Looks for open transactions with a lower token, and ends their sessions if asked to. `oldest` is the time of their first check,
--- or NULL if there are none. This runs transactions of its own, because only READ UNCOMMITTED shows their tokens.
-CREATE PROCEDURE IF NOT EXISTS palisade_find_stale(
+-- or NULL if it has found or ended none. This runs transactions of its own, because only READ UNCOMMITTED shows their tokens.
+--
+-- A transaction that raises the mark locks all seats in palisade_note_handover, even those of idle connections and of the caller.
+-- So only the highest token with a locked seat counts. If lower ones have locked their own seats, the next call finds them.
+CREATE /*M! OR REPLACE */ PROCEDURE palisade_find_stale(
     of_cluster varbinary(64), of_lock varbinary(512), of_slot int unsigned, presented bigint, must_end boolean, OUT oldest datetime(6)
 )
 BEGIN
     DECLARE stale_seat int unsigned;
     DECLARE stale_session bigint unsigned;
     DECLARE since datetime(6);
-    DECLARE is_unlocked, is_stale, is_done boolean DEFAULT FALSE;
+    DECLARE seat_token, highest bigint DEFAULT 0;
+    DECLARE is_unlocked, is_done boolean DEFAULT FALSE;
     DECLARE candidates CURSOR FOR SELECT seat, session_id, checked_at FROM palisade_seats
-        WHERE cluster = of_cluster AND lock_name = of_lock AND slot = of_slot AND token < presented;
+        WHERE cluster = of_cluster AND lock_name = of_lock AND slot = of_slot ORDER BY token DESC;
     DECLARE CONTINUE HANDLER FOR NOT FOUND SET is_done = TRUE;
     -- The session has ended by itself, or the owner of this procedure may not end it.
-    DECLARE CONTINUE HANDLER FOR 1094, 1095 BEGIN END;
+    DECLARE CONTINUE HANDLER FOR 1094 BEGIN END;
+    DECLARE CONTINUE HANDLER FOR 1095 SET since = NULL;
     SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED;
     START TRANSACTION;
     OPEN candidates;
@@ -277,19 +284,25 @@ BEGIN
         ROLLBACK AND NO CHAIN NO RELEASE;
         SET TRANSACTION ISOLATION LEVEL REPEATABLE READ;
         START TRANSACTION;
-        SELECT count(*) INTO is_unlocked FROM palisade_seats
+        -- With a timeout of 0, MariaDB fails instead of skipping a locked row.
+        /*M! SET STATEMENT innodb_lock_wait_timeout = 1 FOR */ SELECT count(*) INTO is_unlocked FROM palisade_seats
             WHERE cluster = of_cluster AND lock_name = of_lock AND slot = of_slot AND seat = stale_seat FOR UPDATE SKIP LOCKED;
         ROLLBACK AND NO CHAIN NO RELEASE;
         SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED;
         START TRANSACTION;
         -- The connection may have got a newer token since the cursor was opened.
-        SELECT count(*) INTO is_stale FROM palisade_seats
-            WHERE cluster = of_cluster AND lock_name = of_lock AND slot = of_slot AND seat = stale_seat AND token < presented;
-        IF is_stale AND NOT is_unlocked AND is_used_lock(concat('palisade seat ', stale_seat)) = stale_session THEN
-            SET oldest = least(since, coalesce(oldest, since));
+        SELECT max(token) INTO seat_token FROM palisade_seats
+            WHERE cluster = of_cluster AND lock_name = of_lock AND slot = of_slot AND seat = stale_seat;
+        IF is_unlocked OR (seat_token >= highest) IS NOT TRUE THEN
+            ITERATE each_seat;
+        END IF;
+        SET highest = seat_token;
+        IF seat_token < presented AND stale_session <> connection_id()
+            AND is_used_lock(concat('palisade seat ', stale_seat)) = stale_session THEN
             IF must_end THEN
                 KILL CONNECTION stale_session;
             END IF;
+            SET oldest = coalesce(least(since, oldest), since, oldest);
         END IF;
     END LOOP;
     ROLLBACK AND NO CHAIN NO RELEASE;
@@ -376,7 +389,8 @@ END//
 /*!80000 DROP PROCEDURE IF EXISTS palisade_take_over */ //
 
 -- Works like palisade_store for a claim, and ends the sessions of earlier holders that block it. It rolls back between its steps,
--- so the caller must have no open transaction.
+-- so the caller must have no open transaction. It gives up after the caller's timeouts. If it has ended a session, it waits 5 s
+-- longer, because that session keeps its locks until it has rolled back.
 CREATE /*M! OR REPLACE */ PROCEDURE palisade_take_over(
     of_cluster varbinary(64), of_lock varbinary(512), of_slot int unsigned, token bigint, OUT known bigint
 )
@@ -387,6 +401,7 @@ take_over: BEGIN
     DECLARE grace_seconds double DEFAULT IF(@palisade_after_release = token,
         greatest(1, least(30, patience * 2 / 3 /*M! , coalesce(nullif(@@max_statement_time, 0) / 2, 30) */)), 1);
     DECLARE oldest datetime(6);
+    DECLARE has_ended boolean DEFAULT FALSE;
     DECLARE EXIT HANDLER FOR SQLEXCEPTION
     BEGIN
         SET SESSION innodb_lock_wait_timeout = patience;
@@ -416,19 +431,23 @@ take_over: BEGIN
     END WHILE;
     IF oldest < began THEN
         CALL palisade_find_stale(of_cluster, of_lock, of_slot, token, TRUE, oldest);
+        SET has_ended = oldest IS NOT NULL;
     END IF;
     -- New shared locks queue behind this wait, so busy stale writers can't prolong it.
     SET known = NULL;
     SET SESSION innodb_lock_wait_timeout = 1;
     WHILE known IS NULL DO
         BEGIN
-            DECLARE EXIT HANDLER FOR 1205
+            -- MariaDB applies max_statement_time (error 1969) to each statement of a procedure, and not to the whole call.
+            DECLARE EXIT HANDLER FOR 1205, 1969
             BEGIN
-                IF timestampdiff(SECOND, began, utc_timestamp(6)) >= patience THEN
-                    RESIGNAL;
-                END IF;
                 ROLLBACK AND NO CHAIN NO RELEASE;
                 CALL palisade_find_stale(of_cluster, of_lock, of_slot, token, TRUE, oldest);
+                SET has_ended = has_ended OR oldest IS NOT NULL;
+                IF timestampdiff(MICROSECOND, began, utc_timestamp(6)) / 1e6 - IF(has_ended, 5, 0)
+                    >= least(patience, coalesce(/*M! nullif(@@max_statement_time, 0), */ patience)) THEN
+                    RESIGNAL;
+                END IF;
             END;
             START TRANSACTION;
             CALL palisade_lock_mark(of_cluster, of_lock, of_slot, token, known);
@@ -475,6 +494,7 @@ checking: BEGIN
     DECLARE slot_number int unsigned;
     DECLARE token, known, total bigint;
     DECLARE checked varbinary(512);
+    DECLARE oldest datetime(6);
     -- @palisade_seen lists the last 200 holds whose claim this connection has made or seen. Its later snapshots have that claim.
     DECLARE hold varbinary(17);
     DECLARE is_seen, is_behind, is_raised boolean DEFAULT FALSE;
@@ -552,6 +572,14 @@ checking: BEGIN
             BEGIN
                 -- With innodb_snapshot_isolation, MariaDB itself refuses to lock a row that has changed since the snapshot.
                 DECLARE EXIT HANDLER FOR 1020 CALL palisade_start_over(cluster_bytes, lock_bytes, slot_number, token);
+                -- Stale sessions can't be found from inside a transaction. But a timeout rolls it back anyway, so this ends them
+                -- then. Otherwise each repetition would time out too.
+                DECLARE EXIT HANDLER FOR 1205, 1969
+                BEGIN
+                    ROLLBACK AND NO CHAIN NO RELEASE;
+                    CALL palisade_find_stale(cluster_bytes, lock_bytes, slot_number, token, TRUE, oldest);
+                    RESIGNAL;
+                END;
                 CALL palisade_lock_mark(cluster_bytes, lock_bytes, slot_number, token, known);
                 SET is_raised = known < token;
                 IF is_raised THEN

@@ -30,7 +30,9 @@ def admin(connect, threads):
     """Ends the sessions that a failed test has left, so that their threads end too."""
     admin = set_up(connect)
     yield admin
-    admin.execute("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()")
+    admin.execute(
+        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()"
+    )
 
 
 def limited(db, timeouts):

@@ -8,6 +8,7 @@ import sys
 import threading
 from pathlib import Path
 
+import released
 from cluster import TARGET
 
 HERE = Path(__file__).parent
@@ -29,13 +30,24 @@ def built(language):
     return folder
 
 
-class Actor(contextlib.AbstractContextManager):
-    """`launcher` is a command that runs the actor, such as `palisade lock NAME --`."""
+@functools.cache
+def built_from(release, language):
+    """Works like `built`, but with the client and the actor of a release."""
+    checkout = released.checkout(release)
+    folder = checkout / "target/tmp/wrappers" / language
+    folder.mkdir(parents=True, exist_ok=True)
+    subprocess.run([checkout / "tests/suites/wrappers" / language / "build", folder], env=released.environment(release), check=True)
+    return folder
 
-    def __init__(self, language, environment, launcher=()):
+
+class Actor(contextlib.AbstractContextManager):
+    """`launcher` is a command that runs the actor, such as `palisade lock NAME --`. `release` selects an earlier client."""
+
+    def __init__(self, language, environment, launcher=(), release=None):
+        folder = built_from(release, language) if release else built(language)
         self.language = language
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "encoding": "utf-8"}
-        self.process = subprocess.Popen([*launcher, built(language) / "actor"], env=environment, **pipes)
+        self.process = subprocess.Popen([*launcher, folder / "actor"], env=environment, **pipes)
         threading.Thread(target=self.forward_errors, daemon=True).start()
 
     def forward_errors(self):

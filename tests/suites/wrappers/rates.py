@@ -66,6 +66,18 @@ def compare(program, rounds, seconds):
             print(f"  {variant:9} {median:.2f} (quartiles {low:.2f} and {high:.2f})", flush=True)
 
 
+def compare_clients(current, earlier, rounds, seconds):
+    """Prints the current client's TPC-B rate inside one fenced scope, as a share of an earlier client's in the same database."""
+    loads = {program: LOADS["TPC-B"] | {"holds": [program.lock().label]} for program in (current, earlier)}
+    orders = [[current, earlier][:: (-1) ** number] for number in range(rounds + 1)]
+    _, *results = [{program: rate(program, seconds, loads[program]) for program in order} for order in orders]
+    low, median, high = statistics.quantiles(result[current] / result[earlier] for result in results)
+    print(
+        f"{current.actor.language}, TPC-B inside with the release: {statistics.median(result[earlier] for result in results):.0f}/s"
+    )
+    print(f"  current   {median:.2f} (quartiles {low:.2f} and {high:.2f})", flush=True)
+
+
 def time_requests(program):
     began = time.monotonic()
     program.actor.do("requests", name=new_name(), count=REQUESTS)
@@ -83,8 +95,15 @@ def compare_pools(small, large, rounds):
 
 
 def measure(language, port, environment, arguments):
-    with contextlib.closing(new_store(port)) as store, Actor(language, environment) as actor, Actor(language, environment) as other:
+    with (
+        contextlib.closing(new_store(port)) as store,
+        Actor(language, environment) as actor,
+        Actor(language, environment, release=arguments.against) as other,
+    ):
         program = Program(actor, store, size=CONNECTIONS, scoped=True)
+        if arguments.against:
+            compare_clients(program, Program(other, store, size=CONNECTIONS, scoped=True), arguments.rounds, arguments.seconds)
+            return
         compare_pools(program, Program(other, store, size=LARGE_POOL, scoped=True), arguments.rounds)
         compare(program, arguments.rounds, arguments.seconds)
 
@@ -93,6 +112,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=10)
     parser.add_argument("--seconds", type=int, default=1, help="length of each run")
+    parser.add_argument("--against", metavar="COMMIT", help="only compare TPC-B in a fenced scope with the clients of this release")
     parser.add_argument("languages", nargs="*", default=LANGUAGES)
     arguments = parser.parse_args()
     postgres = free_port()

@@ -1,19 +1,24 @@
 """Gives a test a database with the marks and the table `orders`, and direct access to it. The table has no triggers."""
 
 import contextlib
+import functools
 import itertools
+import os
 import sqlite3
 
 import psycopg
 import pymysql
 from cluster import REPOSITORY
+from releases import source
 
 numbers = itertools.count()
 ORDERS = "CREATE TABLE orders (id int, body text)"
 
 
 def schema(store):
-    return (REPOSITORY / f"crates/fence/src/adapters/{store}.sql").read_text()
+    """Returns the current SQL, or that of the commit in PALISADE_SQL_RELEASE."""
+    release = os.environ.get("PALISADE_SQL_RELEASE")
+    return ((source(release) if release else REPOSITORY) / f"crates/fence/src/adapters/{store}.sql").read_text()
 
 
 def new_database(port, name):
@@ -37,6 +42,12 @@ class Store:
     def marks(self):
         return self.sql("SELECT mark FROM palisade_marks ORDER BY mark")
 
+    def freeze(self, connection, *hold):
+        """Leaves a checked transaction open on a connection from `connect`."""
+        cursor = connection.cursor()
+        cursor.execute("BEGIN")
+        cursor.execute(f"{'CALL' if self.kind == 'mysql' else 'SELECT'} palisade_admit(%s, %s, %s, %s)", hold)
+
     def close(self):
         self.db.close()
 
@@ -48,7 +59,8 @@ class Postgres(Store):
         name = f"shop{next(numbers)}{suffix}"
         server = {"host": "127.0.0.1", "port": port, "user": "postgres"}
         self.variables = new_database(port, name)
-        self.db = psycopg.connect(**server, dbname=name, autocommit=True)
+        self.connect = functools.partial(psycopg.connect, **server, dbname=name, autocommit=True)
+        self.db = self.connect()
         self.address = server | {"store": self.kind, "database": name, "port": actors_port or port}
         self.sql(schema(self.kind))
         self.sql(ORDERS)
@@ -63,6 +75,7 @@ class Mysql(Store):
     def __init__(self, port):
         name = f"shop{next(numbers)}"
         server = {"host": "127.0.0.1", "port": port, "user": "root"}
+        self.connect = functools.partial(pymysql.connect, **server, database=name, autocommit=True)
         self.db = pymysql.connect(**server, autocommit=True)
         self.address = server | {"store": self.kind, "database": name}
         statements = schema(self.kind).split("DELIMITER //")[1].split("//\n")[:-1]

@@ -1,5 +1,6 @@
 // Runs the scenarios with the fence of the Node.js client. ../README.md has the protocol.
 
+import "./logged-errors.js";
 import process from "node:process";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -19,6 +20,7 @@ let scoped;
 
 const poolOf = (hold) => scoped?.pool ?? (hold ? wrapped.get(hold) : base);
 const within = (hold, work) => scoped && holds.has(hold) ? scoped.fence.attach(holds.get(hold), work) : work();
+const withinAll = ([hold, ...inner], work) => within(hold, inner.length > 0 ? () => withinAll(inner, work) : work);
 
 async function keep(label, hold) {
   holds.set(label, hold);
@@ -149,7 +151,8 @@ function kindOf(error) {
 for await (const line of createInterface({ input: process.stdin })) {
   const request = JSON.parse(line);
   try {
-    console.log(JSON.stringify(await within(request.hold, () => actions[request.do](request)) ?? {}));
+    const labels = [...request.outer ?? [], request.hold];
+    console.log(JSON.stringify(await withinAll(labels, () => actions[request.do](request)) ?? {}));
   } catch (error) {
     console.log(JSON.stringify({ error: kindOf(error), message: error.message }));
   }

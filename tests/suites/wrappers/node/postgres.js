@@ -26,7 +26,8 @@ function copy(db, line) {
 }
 
 export const postgres = {
-  open: ({ host, port, user, database, size }) => new pg.Pool({ host, port, user, database, max: size }).on("error", () => {}),
+  open: ({ host, port, user, database, size }) =>
+    new pg.Pool({ host, port, user, database, max: size }).on("error", (error) => console.error(error)),
   connect: (pool) => pool.connect(),
   execute: async (db, sql) => (await db.query(sql)).rows ?? [],
   begin: (db) => db.query("BEGIN"),

@@ -1,10 +1,13 @@
 """Runs the tests in this folder, and the README's database example, each in a new database without the SQL of the fence."""
 
+import contextlib
 import json
 import subprocess
 
+import databases
 import pytest
-from actors import built
+from actors import ERROR_PREFIX, built
+from cluster import free_port
 
 
 def empty_database(store, name):
@@ -12,12 +15,30 @@ def empty_database(store, name):
     return store.address | {"database": name}
 
 
-@pytest.mark.parametrize("topic", ["drivers", "blocks", "modules"])
+def node(*arguments):
+    """Returns a command that fails if the program logs an error."""
+    return ["node", "--import", built("node") / "logged-errors.js", *arguments]
+
+
+@pytest.mark.parametrize(
+    "fault", ["console.error('x')", "console.warn('could not')", "process.emitWarning('x')", "Promise.reject(new Error())"]
+)
+def test_logged_error_fails_a_program_of_node(fault):
+    result = subprocess.run(node("--eval", fault), capture_output=True, text=True, timeout=120)
+    assert result.returncode == 1
+    assert result.stderr.startswith(ERROR_PREFIX)
+
+
+@pytest.mark.parametrize("topic", ["drivers", "blocks", "modules", "holds"])
 @pytest.mark.parametrize("kind", ["postgres", "mysql"])
-def test_drivers_of_node(new_store, cluster, kind, topic):
+def test_drivers_of_node(new_store, cluster, request, kind, topic):
     address = empty_database(new_store(), f"node_{topic}")
-    environment = cluster.environment | {"ADDRESS": json.dumps(address)}
-    subprocess.run(["node", built("node") / f"{topic}.test.js"], env=environment, check=True, timeout=120)
+    with contextlib.ExitStack() as stack:
+        if (kind, topic) == ("postgres", "holds"):
+            address["standby"] = free_port()
+            stack.enter_context(databases.postgres_standby(*request.getfixturevalue("server"), address["standby"]))
+        environment = cluster.environment | {"ADDRESS": json.dumps(address)}
+        subprocess.run(node(built("node") / f"{topic}.test.js"), env=environment, check=True, timeout=120)
 
 
 @pytest.mark.parametrize("kind", ["postgres"])
@@ -31,5 +52,5 @@ def test_packed_example_of_node_counts(new_store, cluster):
     subprocess.run(["psql", "-Xc", "CREATE TABLE invoices (number int)"], env=environment, check=True)
     steps = "report.up, bill, enforce.up, bill, enforce.down, report.down, bill"
     script = f"import {{ bill, enforce, report }} from '{example}'; for (const step of [{steps}]) await step();"
-    output = subprocess.check_output(["node", "--input-type=module", "--eval", script], env=environment, text=True, timeout=120)
+    output = subprocess.check_output(node("--input-type=module", "--eval", script), env=environment, text=True, timeout=120)
     assert output == "wrote invoice 1\nwrote invoice 2\nwrote invoice 3\n"

@@ -224,8 +224,9 @@ export class Fence {
    */
   protect(db: Queryable, tables: string | readonly string[], options?: { roles?: string | readonly string[] }): Promise<void>;
   /**
-   * Runs `work` as a block, in which the wrapped pools check the token of `hold`. In nested blocks, the inner hold counts.
-   * Promises and timers that start in the block keep its hold, so their statements fail after the release.
+   * Runs `work` as a block, in which the wrapped pools check the token of `hold`. In nested blocks, they check every
+   * hold that the fence covers, except an outer one that was released before any loss or that a newer hold of its lock replaces.
+   * Promises and timers that start in the block keep its hold, so after the release, their statements need a block of their own.
    */
   attach<T>(hold: Hold, work: () => T | PromiseLike<T>): Promise<T>;
   /**
@@ -233,7 +234,7 @@ export class Fence {
    * belongs to no pool, or the driver's module. Each pool and connection that an ORM makes with that module is then wrapped.
    */
   wrap<Pool extends Queryable | DriverModule>(pool: Pool): Pool;
-  /** Returns a pool that always has this hold. Its `end` leaves `pool` open. */
+  /** Returns a pool that always has this hold, and also checks those of enclosing blocks. Its `end` leaves `pool` open. */
   wrap<Pool extends Queryable | DriverModule>(pool: Pool, hold: Hold): Pool;
   /** Raises the high-water mark, so that earlier holders can't write. Commit this before you read. */
   claim(connection: Queryable, hold: Hold): Promise<void>;

@@ -138,6 +138,9 @@ export class Lock {
     this.#isReleased = true;
     unwatch(this);
     session.release(this.#acquisition);
-    return await released.finally(() => clearTimeout(timer));
+    const error = await released.finally(() => clearTimeout(timer));
+    // The answer can be the first sign of a loss, and a lost hold must keep failing the scopes inside its own.
+    if (error instanceof LockLost) this.#isReleased = false;
+    return error;
   }
 }

@@ -41,6 +41,15 @@ export function rejectionIn(error, hold) {
 }
 
 /**
+ * Returns whether a rejection is about a different lock. Locks that were granted together have the same token.
+ * @param {any} error @param {import("../hold.js").Grant} hold
+ */
+export function namesOtherLock(error, { name, slot }) {
+  const named = /stale token \d+ of (.* \(slot \d+\)), the lowest/s.exec(error?.message)?.[1];
+  return named !== undefined && named !== `${name} (slot ${slot})`;
+}
+
+/**
  * Returns whether the server has ended the session. The drivers of MySQL call such an error fatal.
  * @param {any} error @returns {boolean}
  */

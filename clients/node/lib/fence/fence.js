@@ -12,7 +12,7 @@ import { GRANT } from "../hold.js";
 import { currentBlocks, inBlock } from "../scope.js";
 import { Binding } from "./binding.js";
 import { cached } from "./facade.js";
-import { checkGrant, covers, Holder } from "./holder.js";
+import { accepts, checkGrant, covers, Holder } from "./holder.js";
 import { mysql } from "./mysql.js";
 import { postgres } from "./postgres.js";
 
@@ -116,11 +116,12 @@ export class Fence {
     checkQueryable(pool);
     const core = this.#driver.coreOf(pool) ?? pool;
     const inner = bindings.get(core) ?? new Binding(core);
-    const current = () => {
-      const grant = constant ?? this.#attachedGrant();
-      return grant && this.#holdersOf(grant)(inner.pool);
-    };
-    const binding = inner.with({ isConstant: Boolean(constant), current });
+    const binding = inner.with({
+      isConstant: Boolean(constant),
+      scopes: () => this.#scopes(constant),
+      accepts: (grant) => accepts(this.#rules, grant),
+      holderOf: (grant) => this.#holdersOf(grant)(inner.pool),
+    });
     const wrapped = this.#driver.wrap(pool, binding, create);
     bindings.set(this.#driver.coreOf(wrapped), binding);
     return wrapped;
@@ -132,11 +133,17 @@ export class Fence {
     return await inBlock({ fence: this, grant: this.#grantOf(hold) }, work);
   }
 
-  /** Without a block of this fence, that of another one counts if its lock fits. Otherwise it would silently stay unfenced. */
-  #attachedGrant() {
-    const blocks = currentBlocks();
-    const own = blocks?.find(({ fence }) => fence.#identity === this.#identity);
-    return (own ?? blocks?.find(({ fence, grant }) => fence.#driver === this.#driver && covers(this.#rules, grant)))?.grant;
+  /**
+   * The block of another fence counts too if its lock fits. Otherwise it would silently stay unfenced.
+   * @param {Grant | undefined} constant The hold of a bound pool, which counts as the innermost one.
+   */
+  #scopes(constant) {
+    const scopes = constant ? [{ grant: constant, depth: -1, isOwn: true }] : [];
+    currentBlocks()?.forEach(({ fence, grant }, depth) => {
+      const isOwn = fence.#identity === this.#identity;
+      if (isOwn || (fence.#driver === this.#driver && covers(this.#rules, grant))) scopes.push({ grant, depth, isOwn });
+    });
+    return scopes;
   }
 
   /** @param {Queryable} connection @param {Hold} hold */

@@ -5,6 +5,7 @@
 // only after its check has succeeded. Statements without a hold go straight to the driver, and the guard later asks what they did.
 
 import { LockLost, PalisadeError } from "../errors.js";
+import { stillCounts } from "./binding.js";
 import { endsSession, explainLone, refusal } from "./errors.js";
 import { findLoss } from "./inquiry.js";
 import { Transaction } from "./transaction.js";
@@ -174,7 +175,7 @@ export class Guard {
   async #handleFailure({ kind, commits, holds }, cause) {
     if (endsSession(cause)) this.markBroken(cause);
     if (this.#breakage && kind === "end" && !commits) return void await this.#forget("rolled back");
-    const error = await this.#explainBreakage(cause, this.#transaction?.holders ?? holds.map(({ holder }) => holder));
+    const error = await this.#explainBreakage(cause, this.#transaction?.holds ?? holds);
     if (error instanceof LockLost && (kind === "begin" || kind === "undo")) return;
     if (kind === "begin") this.#failedBegin = { upTo: this.#queued, error };
     throw error;
@@ -182,13 +183,13 @@ export class Guard {
 
   /**
    * A newer holder ends the sessions that block it. So a check on another connection tells whether that was a rejection.
-   * @param {unknown} error @param {Holder[]} holders
+   * @param {unknown} error @param {Holds} holds
    */
-  async #explainBreakage(error, holders) {
+  async #explainBreakage(error, holds) {
     if (!this.#breakage || this.#hasSentCommit || this.#isClosed || error instanceof PalisadeError) return error;
     // The pool may have no room for another connection until this one is gone.
     this.#giveBack();
-    const loss = await findLoss(this.#link, holders);
+    const loss = await findLoss(this.#link, holds);
     if (!loss) return error;
     this.#breakage = loss;
     if (this.#transaction) this.#transaction.failure = loss;
@@ -197,7 +198,7 @@ export class Guard {
 
   /** @param {Holds} holds @returns {Promise<never>} */
   async #explainEnd(holds) {
-    throw await findLoss(this.#link, holds.map(({ holder }) => holder)) ?? this.#breakage;
+    throw await findLoss(this.#link, holds) ?? this.#breakage;
   }
 
   /** @param {Statement} statement */
@@ -272,7 +273,9 @@ export class Guard {
 
   /** @param {Holds} holds */
   async #claim(holds) {
-    for (const { holder } of holds) {
+    for (const hold of holds) {
+      if (!stillCounts(hold)) continue;
+      const { holder } = hold;
       await holder.checkHold();
       if (this.#breakage) throw this.#breakage;
       if (!holder.hasClaimed) await holder.claimOnce(() => this.#sendClaim(holder));

@@ -32,6 +32,11 @@ export function covers({ patterns }, { name, isShard }) {
   return patterns.some((pattern) => matches(pattern) || (isShard && name === `${pattern}/shards`));
 }
 
+/** Returns whether the options of a fence allow the slot and the cluster of a hold. @param {Rules} rules @param {Grant} grant */
+export function accepts({ capacity = Infinity, cluster }, { slot, sequencer }) {
+  return slot < capacity && (!cluster || !sequencer || claimsOf(sequencer).iss === `palisade:${cluster}`);
+}
+
 /** @param {Rules} rules @param {Grant} grant */
 export function checkGrant(rules, grant) {
   const { name, slot } = grant;

@@ -2,10 +2,11 @@
 // Keeps the holds of one open transaction, and checks their tokens in it.
 
 import { LockLost, PalisadeError } from "../errors.js";
+import { byLock, stillCounts } from "./binding.js";
 import { claimElsewhere, needingSpares } from "./claims.js";
-import { refusal } from "./errors.js";
+import { namesOtherLock, refusal } from "./errors.js";
 
-/** @import { Holds, Source } from "./binding.js" */
+/** @import { Hold, Holds, Source } from "./binding.js" */
 /** @import { Link } from "./drivers.d.ts" */
 /** @import { Holder } from "./holder.js" */
 
@@ -13,6 +14,8 @@ import { refusal } from "./errors.js";
  * @typedef {object} Member A hold that the transaction has taken.
  * @property {Source} source
  * @property {Holder} holder
+ * @property {boolean} isMain True if it was the main hold of its latest statement.
+ * @property {boolean} [wasMain] True if it was the main hold of any statement.
  * @property {boolean} seesClaim True if the claim has committed before the snapshot of the transaction.
  * @property {number} lastWork The position of the last work in its block, or 0.
  * @property {boolean} [isChecked]
@@ -29,7 +32,7 @@ export class Transaction {
   isDeferred = false;
   #link;
   #whenIdle;
-  /** The newest is first. @type {Member[]} */
+  /** In the order of their checks. @type {Member[]} */
   #members = [];
   #position = 0;
   /** The position of each savepoint. @type {Map<string, number>} */
@@ -51,24 +54,53 @@ export class Transaction {
     return this.#members.map(({ holder }) => holder);
   }
 
+  get holds() {
+    return /** @type {Holds} */ (this.#members);
+  }
+
   /** @param {Holds} holds */
   take(holds) {
-    const added = holds.filter(({ source, holder }) => this.#holderOf(source) !== holder);
-    for (const { source, holder } of added) {
-      const earlier = this.#holderOf(source);
-      if (!earlier || earlier.isReleased) continue;
-      throw refusal(`a statement of ${holder} in a transaction of ${earlier}`, "Commit first, or use another connection.");
-    }
-    for (const { source, holder } of added) {
-      this.#members.unshift({ source, holder, seesClaim: false, lastWork: 0 });
-      holder.grant.openWork?.add(this);
-      if (holder.enclosing && holder.enclosing !== this) needingSpares.add(this.#link.lender);
+    const changed = holds.filter((hold) => !this.#has(hold));
+    for (const hold of changed) this.#refuseSibling(hold, holds);
+    for (const hold of changed) {
+      const member = this.#memberOf(hold) ?? this.#add(hold);
+      member.isMain = hold.isMain;
+      member.wasMain ||= hold.isMain;
+      // Its check as an outer hold didn't ask whether it may write.
+      if (hold.isMain && hold.holder.grant.isShared) member.isChecked = false;
     }
   }
 
-  /** @param {Source} source */
-  #holderOf(source) {
-    return this.#members.find((member) => member.source === source)?.holder;
+  /** @param {Hold} hold @param {Holds} holds */
+  #refuseSibling(hold, holds) {
+    if (!hold.isMain || this.#memberOf(hold)) return;
+    const sibling = this.#members.find((member) =>
+      member.source === hold.source && member.wasMain && !member.holder.isReleased && !includes(holds, member)
+    );
+    if (!sibling) return;
+    const what = `a statement of ${hold.holder} in a transaction of ${sibling.holder}`;
+    throw refusal(what, "Commit first, or use another connection.");
+  }
+
+  /** @param {Hold} hold */
+  #add({ source, holder, isMain }) {
+    /** @type {Member} */
+    const member = { source, holder, isMain, seesClaim: false, lastWork: 0 };
+    this.#members.unshift(member);
+    this.#members.sort(byLock);
+    holder.grant.openWork?.add(this);
+    if (holder.enclosing && holder.enclosing !== this) needingSpares.add(this.#link.lender);
+    return member;
+  }
+
+  /** Returns whether `take` has nothing to do for this hold. @param {Hold} hold */
+  #has(hold) {
+    return this.#memberOf(hold)?.isMain === hold.isMain || !stillCounts(hold);
+  }
+
+  /** @param {Hold} hold */
+  #memberOf({ holder }) {
+    return this.#members.find((member) => member.holder === holder);
   }
 
   /** Begins the transaction with the check of a hold that has claimed. */
@@ -76,12 +108,13 @@ export class Transaction {
     return this.#share(this.#members[0], this.#link.beginAndShare);
   }
 
-  /** Sends a deferred BEGIN before this statement. @param {{ kind: string }} statement */
-  async beginFor({ kind }) {
+  /** Sends a deferred BEGIN before this statement. @param {{ kind: string, holds: Holds }} statement */
+  async beginFor({ kind, holds }) {
     const [{ holder, seesClaim }] = this.#members;
+    const canCheck = kind === "work" && seesClaim && !holder.loss() && holds.every((hold) => this.#has(hold));
     this.isDeferred = false;
     try {
-      await (kind === "work" && seesClaim && !holder.loss() ? this.begin() : this.#link.send("BEGIN"));
+      await (canCheck ? this.begin() : this.#link.send("BEGIN"));
     } catch (error) {
       // The transaction may not have begun, so nothing may write in it.
       this.failure = error;
@@ -108,7 +141,7 @@ export class Transaction {
 
   /** Works like `admit` if that needs no statement, and otherwise returns false. @param {Holds} holds @param {string} text */
   admitAtOnce(holds, text) {
-    if (this.failure || holds.some(({ source, holder }) => this.#holderOf(source) !== holder)) return false;
+    if (this.failure || !holds.every((hold) => this.#has(hold))) return false;
     if (this.#members.some(({ holder, isChecked }) => !isChecked || holder.loss()) || this.#hidesTestWrites(holds)) return false;
     this.#noteWork(holds, text);
     return true;
@@ -136,8 +169,8 @@ export class Transaction {
   /** Before PostgreSQL 16, a function can write in a read-only transaction, or make it writable. */
   async checkLateWrites() {
     const { shareIfWritten } = this.#link;
-    for (const { holder, wasReadOnly, isChecked } of this.#members) {
-      if (shareIfWritten && wasReadOnly && !isChecked) await holder.present(shareIfWritten, { writes: true });
+    for (const { holder, isMain, wasReadOnly, isChecked } of this.#members) {
+      if (shareIfWritten && wasReadOnly && !isChecked) await holder.present(shareIfWritten, { writes: isMain });
     }
   }
 
@@ -154,7 +187,7 @@ export class Transaction {
 
   /** @param {Member} member @param {Link["share"]} share */
   async #share(member, share) {
-    member.isChecked = await member.holder.present(share, { writes: true });
+    member.isChecked = await member.holder.present(share, { writes: member.isMain });
     member.wasChecked ||= member.isChecked;
     member.wasReadOnly ||= !member.isChecked;
   }
@@ -196,7 +229,7 @@ export class Transaction {
     // MySQL may have rolled the transaction back. After a deadlock, it always has.
     this.#forgetChecks();
     if (cause?.errno === 1213) this.noteUndo("");
-    for (const holder of this.holders) {
+    for (const holder of this.holders.filter(({ grant }) => !namesOtherLock(cause, grant))) {
       const error = await holder.noteRejection(cause);
       if (error === cause) continue;
       this.failure = error;
@@ -235,7 +268,7 @@ export class Transaction {
 
 /** @param {Holds} holds @param {Member} member */
 function includes(holds, member) {
-  return holds.some(({ holder }) => holder === member.holder);
+  return holds.some((hold) => hold.holder === member.holder && stillCounts(hold));
 }
 
 /** @param {string} text */

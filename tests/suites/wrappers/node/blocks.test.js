@@ -137,7 +137,10 @@ test("a pool with two fences checks both holds", async () => {
   const lock = await client.lock(`second/${store}`);
   const write = () => second.attach(lock, () => execute(both, INSERT));
   await inBlock(write);
-  await assert.rejects(fence.attach(await endedHold(), write), UNLOCKED);
+  const lost = await client.lock(newName());
+  await fence.attach(lost, () => count());
+  await execute(pool, `UPDATE palisade_marks SET mark = mark + 1000 WHERE mark = ${lost.token}`);
+  await assert.rejects(fence.attach(lost, write), { code: "STALE", lock: lost.name });
   await execute(pool, `UPDATE palisade_marks SET mark = mark + 1 WHERE mark = ${lock.token}`);
   await assert.rejects(inBlock(write), { code: "STALE", lock: lock.name });
   assert.equal(await count(), 1);

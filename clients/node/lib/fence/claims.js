@@ -8,7 +8,7 @@ import { steadyNow } from "../clock.js";
 
 /** All connections of a pool or a pooler may wait for this claim, so the wait for a free one is short. */
 const BORROW_MS = 1_000;
-/** After a wait in vain, a pooler probably stays full for a while. Otherwise each holder would wait again. */
+/** After a wait in vain, a pool or a pooler probably stays full for a while. Otherwise each holder would wait again. */
 const SHORT_BORROW_MS = 20;
 const FULL_MS = 10_000;
 
@@ -25,8 +25,10 @@ export const needingSpares = new WeakSet();
 export async function claimElsewhere(holder, link) {
   const { lender } = link;
   if (lender.hasOnlyOne) return;
-  if (lender.isFull() && !needingSpares.has(lender) && await link.claimsWellInside(holder.notes)) return;
-  const other = await borrowSoon(link);
+  const seemsFull = steadyNow() < (fullUntil.get(lender) ?? 0);
+  const isHurried = seemsFull && !needingSpares.has(lender) && await link.claimsWellInside(holder.notes);
+  if (isHurried && lender.isFull()) return;
+  const other = await borrowSoon(link, isHurried ? SHORT_BORROW_MS : BORROW_MS);
   if (!other) return;
   let hasCommitted = false;
   try {
@@ -40,15 +42,14 @@ export async function claimElsewhere(holder, link) {
   }
 }
 
-/** @param {Link} link @returns {Promise<Link | undefined>} */
-async function borrowSoon(link) {
-  const seemsFull = steadyNow() < (fullUntil.get(link.lender) ?? 0);
+/** @param {Link} link @param {number} waitMs @returns {Promise<Link | undefined>} */
+async function borrowSoon(link, waitMs) {
   /** @type {{ other?: Link } | undefined} */
   let result;
   const borrowing = borrowForClaim(link).catch(() => undefined);
-  await waitUntil(steadyNow() + (seemsFull ? SHORT_BORROW_MS : BORROW_MS), borrowing.then((other) => (result = { other })));
+  await waitUntil(steadyNow() + waitMs, borrowing.then((other) => (result = { other })));
   if (result) return result.other;
-  if (!seemsFull) fullUntil.set(link.lender, steadyNow() + FULL_MS);
+  if (waitMs === BORROW_MS) fullUntil.set(link.lender, steadyNow() + FULL_MS);
   borrowing.then((late) => late && giveBack(late));
 }
 

@@ -6,6 +6,7 @@
 
 import { LockLost, PalisadeError } from "../errors.js";
 import { stillCounts } from "./binding.js";
+import { needingSpares } from "./claims.js";
 import { endsSession, explainLone, refusal } from "./errors.js";
 import { findLoss } from "./inquiry.js";
 import { Transaction } from "./transaction.js";
@@ -278,6 +279,7 @@ export class Guard {
       const { holder } = hold;
       await holder.checkHold();
       if (this.#breakage) throw this.#breakage;
+      if (holder.enclosing) needingSpares.add(this.#link.lender);
       if (!holder.hasClaimed) await holder.claimOnce(() => this.#sendClaim(holder));
     }
   }

@@ -48,7 +48,11 @@ export interface Link {
   deferBegin?: (text: string) => object | undefined;
   /** Exists if `share` can return false. */
   shareIfWritten?: Step;
-  /** With an error, this closes the connection. */
+  /** True if a claim or a check may have changed the settings of the session. */
+  mustRestore?: boolean;
+  /** Undoes those changes before the next statement. Never call it in a fenced transaction, which needs them. */
+  restore?: () => void;
+  /** Restores the settings. With an error, this closes the connection instead. */
   release(breakage?: unknown): void;
   borrowAnother(): Promise<Link>;
 }

@@ -72,6 +72,7 @@ export class Guard {
   stepAside(holds) {
     if (holds.length > 0 || this.#transaction || !this.#isIdle) return false;
     this.#unseen = "program";
+    this.#link.restore?.();
     return true;
   }
 
@@ -122,7 +123,11 @@ export class Guard {
     // A job that ends now must not find this transaction open.
     if (this.#isIdle) this.#transaction?.end(this.#transaction === this.#inherited ? "unknown" : "rolled back");
     return this.#enqueue(async () => {
-      if (this.#transaction === this.#inherited) await this.#forget("unknown");
+      if (this.#transaction && this.#transaction === this.#inherited) {
+        // The transaction stays open in the pool, so it still needs its timeout.
+        this.#link.mustRestore = false;
+        await this.#forget("unknown");
+      }
       if (this.#transaction) await this.#rollBack();
       this.#giveBack();
     });
@@ -357,12 +362,14 @@ export class Guard {
   /** @param {() => unknown} perform */
   #performUnseen(perform) {
     this.#unseen = "program";
+    if (!this.#transaction) this.#link.restore?.();
     return this.#perform(perform);
   }
 
   /** @param {Holds} holds */
   #open(holds) {
     if (this.#breakage) throw this.#breakage;
+    if (holds.length === 0) this.#link.restore?.();
     this.#transaction = new Transaction(this.#link, holds, (ask) => this.#isIdle ? this.#enqueue(ask) : undefined);
     return this.#transaction;
   }

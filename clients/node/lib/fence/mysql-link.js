@@ -5,16 +5,27 @@ import { Buffer } from "node:buffer";
 import { called } from "./facade.js";
 
 /** @import { Callback, Lender, Link, MysqlConnection, MysqlOptions } from "./drivers.d.ts" */
+/** @import { Key, Notes } from "./holder.js" */
 
 /** The flags in the status that the server sends with each result. */
 const IN_TRANSACTION = 1;
 const AUTOCOMMIT = 2;
+
+/** A claim or a check sets MariaDB's idle timeout if there was none. On MySQL and with older SQL, this does nothing. */
+const RESTORE_TIMEOUT = `SET /*M! SESSION idle_write_transaction_timeout = CAST(IF(
+  @palisade_set_timeout AND @@idle_write_transaction_timeout = 30, 0, @@idle_write_transaction_timeout) AS UNSIGNED), */
+  @palisade_set_timeout = NULL`;
 
 /** @param {Lender<MysqlConnection>} lender @param {MysqlConnection} connection @returns {Link} */
 export function linkTo(lender, connection) {
   /** @param {Error} error */
   const onError = (error) => link.onError?.(error);
   connection.on("error", onError);
+  /** @type {(step: "claim" | "share", key: Key, notes?: Notes) => Promise<void>} */
+  const present = (step, key, notes) => {
+    link.mustRestore = true;
+    return call(connection, step, key, notes);
+  };
   /** @type {Link} */
   const link = {
     commitsImplicitly: true,
@@ -26,14 +37,20 @@ export function linkTo(lender, connection) {
       const { serverStatus } = await send(connection, "DO 0");
       return { isInTransaction: Boolean(serverStatus & IN_TRANSACTION), hasAutocommit: Boolean(serverStatus & AUTOCOMMIT) };
     },
-    share: (key) => call(connection, "share", key).then(() => true),
+    share: (key) => present("share", key).then(() => true),
     beginAndShare: (key, notes) => send(connection, "START TRANSACTION").then(() => link.share(key, notes)),
     beginClaim: () => Promise.resolve(),
-    finishClaim: (key, notes) => call(connection, "claim", key, notes).then(() => send(connection, "COMMIT")),
-    claimInside: (key) => call(connection, "claim", key),
+    finishClaim: (key, notes) => present("claim", key, notes).then(() => send(connection, "COMMIT")),
+    claimInside: (key) => present("claim", key),
     // Only a claim outside a transaction can end the sessions of a frozen holder.
     claimsWellInside: ({ isAfterRelease }) => Promise.resolve(Boolean(isAfterRelease)),
+    restore() {
+      // The driver sends statements in order, so nobody has to wait for this one, or to hear of its failure.
+      if (link.mustRestore) send(connection, RESTORE_TIMEOUT).catch(() => {});
+      link.mustRestore = false;
+    },
     release(breakage) {
+      if (!breakage) link.restore?.();
       if (!breakage) connection.off("error", onError);
       lender.takeBack(connection, breakage);
     },
@@ -42,10 +59,7 @@ export function linkTo(lender, connection) {
   return link;
 }
 
-/**
- * @param {MysqlConnection} connection @param {import("./fence.js").Step} step @param {import("./holder.js").Key} key
- * @param {import("./holder.js").Notes} notes
- */
+/** @param {MysqlConnection} connection @param {import("./fence.js").Step} step @param {Key} key @param {Notes} notes */
 export async function call(connection, step, [cluster, lock, slot, token], notes = {}) {
   if (step === "claim" && notes.isAfterRelease) await send(connection, `SET @palisade_after_release = ${token}`);
   await send(connection, `CALL palisade_${step}(${hex(cluster)}, _utf8mb4 ${hex(lock)}, ${slot}, ${token})`);

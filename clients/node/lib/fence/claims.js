@@ -5,6 +5,7 @@ import { waitUntil } from "../calls.js";
 import { steadyNow } from "../clock.js";
 
 /** @import { Lender, Link } from "./drivers.d.ts" */
+/** @import { Notes } from "./holder.js" */
 
 /** All connections of a pool or a pooler may wait for this claim, so the wait for a free one is short. */
 const BORROW_MS = 1_000;
@@ -28,13 +29,13 @@ export async function claimElsewhere(holder, link) {
   const seemsFull = steadyNow() < (fullUntil.get(lender) ?? 0);
   const isHurried = seemsFull && !needingSpares.has(lender) && await link.claimsWellInside(holder.notes);
   if (isHurried && lender.isFull()) return;
-  const other = await borrowSoon(link, isHurried ? SHORT_BORROW_MS : BORROW_MS);
+  const other = await borrowSoon(link, holder.notes, isHurried ? SHORT_BORROW_MS : BORROW_MS);
   if (!other) return;
   let hasCommitted = false;
   try {
     await holder.claimOnce(async () => {
       await holder.present(other.finishClaim, { writes: false });
-      hasCommitted = true;
+      return hasCommitted = true;
     });
   } finally {
     if (hasCommitted) other.release();
@@ -42,23 +43,26 @@ export async function claimElsewhere(holder, link) {
   }
 }
 
-/** @param {Link} link @param {number} waitMs @returns {Promise<Link | undefined>} */
-async function borrowSoon(link, waitMs) {
+/** @param {Link} link @param {Notes} notes @param {number} waitMs @returns {Promise<Link | undefined>} */
+async function borrowSoon(link, notes, waitMs) {
   /** @type {{ other?: Link } | undefined} */
   let result;
-  const borrowing = borrowForClaim(link).catch(() => undefined);
+  const borrowing = borrowForClaim(link, notes).catch(() => undefined);
   await waitUntil(steadyNow() + waitMs, borrowing.then((other) => (result = { other })));
   if (result) return result.other;
   if (waitMs === BORROW_MS) fullUntil.set(link.lender, steadyNow() + FULL_MS);
   borrowing.then((late) => late && giveBack(late));
 }
 
-/** PgBouncer accepts a client although all its connections to the server are taken. Only a transaction gets one. @param {Link} link */
-async function borrowForClaim(link) {
+/**
+ * PgBouncer accepts a client although all its connections to the server are taken. Only a transaction gets one.
+ * @param {Link} link @param {Notes} notes
+ */
+async function borrowForClaim(link, notes) {
   const other = await link.borrowAnother();
   try {
-    await other.beginClaim();
-    return other;
+    if (await other.beginClaim(notes)) return other;
+    other.release();
   } catch (error) {
     other.release(error);
     throw error;

@@ -31,10 +31,13 @@ export interface Link {
   readState(): Promise<{ isInTransaction: boolean; hasAutocommit: boolean }>;
   /** Exists if the database can tell the writes of the program from those of a check. */
   hasWritten?: () => Promise<boolean>;
-  /** These two claim in a transaction of their own. */
-  beginClaim(): Promise<unknown>;
+  /** These two claim in a transaction of their own. On a standby, the first one begins nothing and returns false. */
+  beginClaim(notes: Notes): Promise<boolean>;
   finishClaim: Step;
-  claimInside: Step;
+  /** Returns false if the open transaction is on a standby, where the claim stays due. */
+  claimInside: Step<boolean>;
+  /** Returns whether the open transaction is on a standby and can't write. */
+  readsOnStandby(): Promise<boolean>;
   /** Returns false if it is better to wait for another connection. */
   claimsWellInside(notes: Notes): Promise<boolean>;
   /** Tells the database that the holds of the open transaction are released, so that a test run can name its later writes. */

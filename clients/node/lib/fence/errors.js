@@ -25,6 +25,11 @@ export function refusal(what, advice) {
   return new FenceError("REFUSED", `the fence cannot check ${what}`, advice);
 }
 
+export function onReplica() {
+  const detail = "the fence cannot check a token on a replica (read_only is on)";
+  return new FenceError("CANNOT_DECIDE", detail, "Use the primary, or read after START TRANSACTION READ ONLY.");
+}
+
 /** pg has the SQLSTATE in `code`, where the drivers of MySQL have a name. @param {any} error */
 function stateOf(error) {
   return error?.sqlState ?? error?.code;
@@ -77,6 +82,7 @@ export function explain(error) {
     return cannotDecide(detail, "Begin a transaction first. After a deadlock, begin it again.");
   }
   if (/^PF\d{3}$/.test(state)) return cannotDecide(error.message.replace(/^.*?palisade: /, ""));
+  if (error?.errno === 1290 && /read.only/.test(error.message)) return Object.assign(onReplica(), { cause: error });
   // A schema, a function, a procedure or a table is missing.
   if (["3F000", "42883", "42P01"].includes(state) || error?.errno === 1305 || error?.errno === 1146) {
     const advice =

@@ -270,6 +270,10 @@ export class Guard {
     if (kind === "work") return await this.#runAlone(statement);
     if (kind === "maintenance") {
       await this.#runAlone({ ...statement, perform() {} });
+      // The statement runs after the transaction of its check, when the standby may have been promoted.
+      if (holds.some((hold) => stillCounts(hold) && !hold.holder.hasClaimed)) {
+        throw refusal("a maintenance statement on a standby", "Run it on the primary.");
+      }
     } else if (!areReady(holds)) {
       // The claim comes before a snapshot, and before a setting for the next transaction. The first work reports its failure.
       await this.#claim(holds).catch(() => {});
@@ -293,7 +297,9 @@ export class Guard {
   async #sendClaim(holder) {
     if (this.#breakage) throw this.#breakage;
     try {
-      await this.#untilDestroyed(this.#link.beginClaim().then(() => holder.present(this.#link.finishClaim, { writes: false })));
+      if (!await this.#untilDestroyed(this.#link.beginClaim(holder.notes))) return false;
+      await this.#untilDestroyed(holder.present(this.#link.finishClaim, { writes: false }));
+      return true;
     } catch (error) {
       await this.#rollBack();
       throw error;

@@ -15,6 +15,7 @@ import { explain, FenceError, refusal, rejectionIn, StaleToken } from "./errors.
  * @property {string} [schema] The schema of the fence in PostgreSQL.
  * @property {string} [claimId] The transaction of the claim.
  * @property {boolean} [isAfterRelease]
+ * @property {boolean} [hasMetStandby] True once a claim was postponed. Later ones then ask for a standby first.
  */
 /** @typedef {[cluster: string, lock: string, slot: number, token: number]} Key */
 
@@ -60,7 +61,7 @@ export class Holder {
   #rules;
   /** @type {string | undefined} */
   #cluster;
-  /** @type {Promise<unknown> | undefined} */
+  /** @type {Promise<void> | undefined} */
   #claim;
   /** BEGIN hides the rejection of its claim, so later statements throw it. @type {StaleToken | undefined} */
   #rejectedClaim;
@@ -111,18 +112,23 @@ export class Holder {
   }
 
   /**
-   * Runs `claim` unless it has succeeded before. Callers at the same time share one attempt.
-   * @param {() => Promise<unknown>} claim
+   * Runs `claim` unless it has succeeded before. Callers at the same time share one attempt, unless that one meets a standby.
+   * @param {() => Promise<boolean>} claim Returns false on a standby.
    */
   async claimOnce(claim) {
     if (this.#openClaim) await this.#waitForOpenClaim(this.#openClaim.ended);
-    this.#claim ??= claim().catch((error) => {
-      this.#claim = undefined;
+    while (this.#claim) await this.#claim;
+    if (!this.hasClaimed) await (this.#claim = this.#attempt(claim).finally(() => (this.#claim = undefined)));
+  }
+
+  /** @param {() => Promise<boolean>} claim */
+  async #attempt(claim) {
+    try {
+      this.hasClaimed = await claim();
+    } catch (error) {
       if (error instanceof StaleToken) this.#rejectedClaim = error;
       throw error;
-    });
-    await this.#claim;
-    this.hasClaimed = true;
+    }
   }
 
   /** @param {Promise<void>} ended */

@@ -2,6 +2,7 @@
 // Sends the statements of the fence itself to MySQL. sql/mysql.sql compares the tokens.
 
 import { Buffer } from "node:buffer";
+import { onReplica } from "./errors.js";
 import { called } from "./facade.js";
 
 /** @import { Callback, Lender, Link, MysqlConnection, MysqlOptions } from "./drivers.d.ts" */
@@ -10,6 +11,7 @@ import { called } from "./facade.js";
 /** The flags in the status that the server sends with each result. */
 const IN_TRANSACTION = 1;
 const AUTOCOMMIT = 2;
+const IN_READ_ONLY_TRANSACTION = 0x2000;
 
 /** A claim or a check sets MariaDB's idle timeout if there was none. On MySQL and with older SQL, this does nothing. */
 const RESTORE_TIMEOUT = `SET /*M! SESSION idle_write_transaction_timeout = CAST(IF(
@@ -39,9 +41,14 @@ export function linkTo(lender, connection) {
     },
     share: (key) => present("share", key).then(() => true),
     beginAndShare: (key, notes) => send(connection, "START TRANSACTION").then(() => link.share(key, notes)),
-    beginClaim: () => Promise.resolve(),
+    async beginClaim(notes) {
+      if (!await isReplica(connection)) return true;
+      notes.hasMetStandby = true;
+      return false;
+    },
     finishClaim: (key, notes) => present("claim", key, notes).then(() => send(connection, "COMMIT")),
-    claimInside: (key) => present("claim", key),
+    claimInside: async (key) => !await readsOnReplica(connection) && await present("claim", key).then(() => true),
+    readsOnStandby: () => readsOnReplica(connection),
     // Only a claim outside a transaction can end the sessions of a frozen holder.
     claimsWellInside: ({ isAfterRelease }) => Promise.resolve(Boolean(isAfterRelease)),
     restore() {
@@ -57,6 +64,18 @@ export function linkTo(lender, connection) {
     borrowAnother: async () => linkTo(lender, await lender.lend()),
   };
   return link;
+}
+
+/** A claim doesn't always fail there, because the owner of its procedure may ignore read_only. @param {MysqlConnection} connection */
+async function isReplica(connection) {
+  return (await send(connection, "SELECT 1 FROM DUAL WHERE concat(@@global.read_only) NOT IN ('0', 'OFF')")).length > 0;
+}
+
+/** Fails unless the transaction itself is READ ONLY, because read_only can end at any time. @param {MysqlConnection} connection */
+async function readsOnReplica(connection) {
+  if (!await isReplica(connection)) return false;
+  if ((await send(connection, "DO 0")).serverStatus & IN_READ_ONLY_TRANSACTION) return true;
+  throw onReplica();
 }
 
 /** @param {MysqlConnection} connection @param {import("./fence.js").Step} step @param {Key} key @param {Notes} notes */

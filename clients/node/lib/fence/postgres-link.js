@@ -17,6 +17,7 @@ const SCHEMA = `SELECT coalesce(to_regnamespace(substring(v.prosrc, '/[*] in (.*
     AND (pg_function_is_visible(f.oid) OR nspname ~ '^(palisade(_[0-9]+)?|public)$')
   ORDER BY pg_function_is_visible(f.oid) DESC, f.oid LIMIT 1`;
 const IS_WRITABLE = "current_setting('transaction_read_only') = 'off'";
+const IS_STANDBY = "pg_is_in_recovery()";
 const HAS_ID = "pg_current_xact_id_if_assigned() IS NOT NULL";
 const IS_READ_COMMITTED = "current_setting('transaction_isolation') IN ('read committed', 'read uncommitted')";
 /** A claim also takes a transaction ID, and so does a check above READ COMMITTED. Then the locks show what was written. */
@@ -76,9 +77,10 @@ export function linkTo(lender, client) {
     beginAndShare: (key, notes) => beginAndShare(client, key, notes),
     deferBegin,
     shareIfWritten: (key, notes) => hasRow(client, shareIf(HAS_ID, valuesOf(key), notes)),
-    beginClaim: () => client.query("BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE"),
+    beginClaim: (notes) => beginClaim(client, notes),
     finishClaim: (key, notes) => finishClaim(client, key, notes),
     claimInside: (key, notes) => claimInside(client, key, notes),
+    readsOnStandby: () => readsOnStandby(client),
     claimsWellInside: () => claimsWellInside(client),
     noteRelease: () => client.query("SELECT set_config('palisade.released', current_setting('palisade.shared', true), true)"),
     checkSnapshot: (notes) => checkSnapshot(client, notes),
@@ -158,6 +160,32 @@ async function isInTransaction(client) {
   return sessionOf(client).status !== "I";
 }
 
+/** @param {PgClient} client @param {Notes} notes */
+async function beginClaim(client, notes) {
+  if (notes.hasMetStandby && await isTrue(client, IS_STANDBY)) return false;
+  try {
+    await client.query("BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE");
+    return true;
+  } catch (error) {
+    // A standby refuses READ WRITE. Asking first would cost each claim on a primary a round trip.
+    if (/** @type {{ code?: string }} */ (error).code !== "0A000") throw error;
+    await client.query("ROLLBACK");
+    return await postpone(client, notes);
+  }
+}
+
+/** Looks up the schema as a claim would, because the commit needs it. @param {PgClient} client @param {Notes} notes */
+async function postpone(client, notes) {
+  await qualified(client, "palisade_share", notes);
+  notes.hasMetStandby = true;
+  return false;
+}
+
+/** Takes no snapshot in a writable transaction, whose claim must come first. @param {PgClient} client */
+async function readsOnStandby(client) {
+  return await show(client, "transaction_read_only") === "on" && await isTrue(client, IS_STANDBY);
+}
+
 /** Returns the ID of the transaction. @param {PgClient} client @param {Key} key @param {Notes} notes */
 async function claim(client, key, notes) {
   const name = await qualified(client, "palisade_claim", notes);
@@ -171,28 +199,34 @@ async function finishClaim(client, key, notes) {
   await client.query("COMMIT");
 }
 
-/** Unlike a query, SHOW takes no snapshot. @param {PgClient} client */
+/** Unlike a query, SHOW takes no snapshot. @param {PgClient} client @param {string} name */
+async function show(client, name) {
+  return (await client.query(`SHOW ${name}`)).rows[0][name];
+}
+
+/** @param {PgClient} client */
 async function claimsWellInside(client) {
-  /** @param {string} name */
-  const show = async (name) => (await client.query(`SHOW ${name}`)).rows[0][name];
-  return /^read /.test(await show("transaction_isolation")) && await show("transaction_read_only") === "off";
+  return /^read /.test(await show(client, "transaction_isolation")) && await show(client, "transaction_read_only") === "off";
 }
 
 /** @param {PgClient} client @param {Key} key @param {Notes} notes */
 async function claimInside(client, key, notes) {
-  if (!await isTrue(client, IS_READ_COMMITTED)) throw oldSnapshot();
-  if (!await isTrue(client, IS_WRITABLE)) {
+  if (!await isTrue(client, `${IS_READ_COMMITTED} AND ${IS_WRITABLE}`)) {
+    if (await readsOnStandby(client)) return await postpone(client, notes);
+    if (!await isTrue(client, IS_READ_COMMITTED)) throw oldSnapshot();
     throw refusal(
       "a read-only transaction, because the pool has no connection for the claim",
       "Begin it inside the fenced scope.",
     );
   }
   await claim(client, key, notes);
+  return true;
 }
 
-/** @param {PgClient} client @param {Notes} notes */
+/** A standby may not have the claim yet, but its transactions only read. @param {PgClient} client @param {Notes} notes */
 async function checkSnapshot(client, { claimId = "" }) {
-  if (!await isTrue(client, `pg_visible_in_snapshot(${literal(claimId)}, pg_current_snapshot())`)) throw oldSnapshot();
+  const seesClaim = `pg_visible_in_snapshot(${literal(claimId)}, pg_current_snapshot())`;
+  if (!await isTrue(client, `${IS_STANDBY} OR ${seesClaim}`)) throw oldSnapshot();
 }
 
 function oldSnapshot() {

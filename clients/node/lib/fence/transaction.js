@@ -103,9 +103,10 @@ export class Transaction {
     return this.#members.find((member) => member.holder === holder);
   }
 
-  /** Begins the transaction with the check of a hold that has claimed. */
+  /** Begins the transaction, together with the check of its first hold if that has claimed. */
   begin() {
-    return this.#share(this.#members[0], this.#link.beginAndShare);
+    const [first] = this.#members;
+    return first.seesClaim ? this.#share(first, this.#link.beginAndShare) : this.#link.send("START TRANSACTION");
   }
 
   /** Sends a deferred BEGIN before this statement. @param {{ kind: string, holds: Holds }} statement */
@@ -177,8 +178,8 @@ export class Transaction {
   /** @param {Member} member */
   async #check(member) {
     try {
-      if (!member.seesClaim) await this.#claimLate(member);
-      await this.#share(member, this.#link.share);
+      if (member.seesClaim || await this.#claimLate(member)) await this.#share(member, this.#link.share);
+      else member.wasReadOnly = true;
     } catch (error) {
       if (error instanceof PalisadeError && error.code !== "REFUSED") this.failure = error;
       throw error;
@@ -192,9 +193,13 @@ export class Transaction {
     member.wasReadOnly ||= !member.isChecked;
   }
 
-  /** Claims for a hold that hadn't claimed, or wasn't known, when the transaction began. @param {Member} member */
+  /**
+   * Claims for a hold that hadn't claimed, or wasn't known, when the transaction began. Returns false on a standby.
+   * @param {Member} member
+   */
   async #claimLate(member) {
     const { holder } = member;
+    if (!holder.hasClaimed && holder.notes.hasMetStandby && await this.#link.readsOnStandby()) return false;
     // A claim on another connection would wait for this transaction, and then end its session.
     const blocksClaim = this.#members.some((other) => other.wasChecked && other.holder.hasLockOf(holder));
     if (!holder.hasClaimed) holder.enclosing = this;
@@ -203,9 +208,10 @@ export class Transaction {
       await this.#link.checkSnapshot?.(holder.notes);
       member.seesClaim = true;
     } else {
-      await holder.present(this.#link.claimInside, { writes: false });
+      if (!await holder.present(this.#link.claimInside, { writes: false })) return false;
       holder.noteClaimIn(this);
     }
+    return true;
   }
 
   /** @param {string} text */

@@ -1,7 +1,7 @@
 // @ts-check
 // Tells which holds count for a statement on a wrapped pool.
 //
-// Every enclosing scope counts, unless a scope inside it supersedes it. One hold of each fence is the main one, usually the innermost.
+// Every enclosing scope counts, unless a scope inside it supersedes it. Each fence has one main hold, usually the innermost.
 // Only that one must allow writes, and only its release makes statements fail.
 
 import { claimsOf } from "../hold.js";

@@ -66,7 +66,7 @@ export function linkTo(lender, connection) {
   return link;
 }
 
-/** A claim doesn't always fail there, because the owner of its procedure may ignore read_only. @param {MysqlConnection} connection */
+/** A claim may not fail there, because its procedure's owner can ignore read_only. @param {MysqlConnection} connection */
 async function isReplica(connection) {
   return (await send(connection, "SELECT 1 FROM DUAL WHERE concat(@@global.read_only) NOT IN ('0', 'OFF')")).length > 0;
 }

@@ -1,12 +1,13 @@
 // Tests nested scopes, full pools and servers that can't claim. test_drivers.py starts the servers.
 
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
 import { EventEmitter, once } from "node:events";
 import { connect as connectTo, createServer } from "node:net";
 import process from "node:process";
 import { after, before, beforeEach, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { connect, Fence } from "palisade-locks";
+import { connect, Fence, holdFromEnvironment } from "palisade-locks";
 import { mysql } from "./mysql.js";
 import { postgres } from "./postgres.js";
 
@@ -64,7 +65,8 @@ const NESTINGS = {
   "a bound pool": (outer, inner) => fence.attach(outer, () => write(fence.wrap(base, inner))),
   "another fence object": (outer, inner) => Fence[store](outer.name).attach(outer, () => fence.attach(inner, write)),
   "another inner fence object": (outer, inner) => fence.attach(outer, () => Fence[store](inner.name).attach(inner, write)),
-  maintenance: (outer, inner) => nested([outer, inner], () => execute(pool, `ANALYZE ${store === "mysql" ? "TABLE" : ""} orders`)),
+  maintenance: (outer, inner) =>
+    nested([outer, inner], () => execute(pool, `ANALYZE ${store === "mysql" ? "TABLE" : ""} orders`)),
 };
 for (const [way, run] of Object.entries(NESTINGS)) {
   test(`the outer hold is checked with ${way}`, async (t) => {
@@ -83,6 +85,25 @@ test("an outer shared hold is checked, but isn't enough to write", async (t) => 
   await overtake(shared);
   await assert.rejects(nested([shared, inner], write), { code: "STALE", lock: shared.name });
   assert.equal(await count(), 1);
+});
+
+test("an outer hold counts if its release finds it lost", async (t) => {
+  const [outer, inner] = [await lock(t), await lock(t)];
+  // The release starts before the client can hear of the break, because this call blocks the event loop.
+  execFileSync(process.env.PALISADE_BIN, ["admin", "break", outer.name, "--yes"], { stdio: "ignore" });
+  await assert.rejects(outer.unlock(), { name: "LockLost" });
+  await assert.rejects(nested([outer, inner], write), { name: "LockLost" });
+});
+
+test("a rejection spares another lock with the same token", only("postgres"), async (t) => {
+  // A command that runs under several locks gets one token for all of them.
+  const { name, token } = await lock(t);
+  const second = { lock: `${name}-second`, slot: 0, token };
+  Object.assign(process.env, { PALISADE_LOCK: name, PALISADE_TOKEN: token, PALISADE_HELD: JSON.stringify([second]) });
+  const [outer, inner] = [holdFromEnvironment(), holdFromEnvironment(second.lock)];
+  const reject = `SELECT palisade_share('${await client.clusterId()}', '${inner.name}', 0, ${inner.token}, ${inner.token + 1})`;
+  await assert.rejects(nested([outer, inner], () => execute(pool, reject)), { code: "STALE", lock: inner.name });
+  outer.check();
 });
 
 test("an outer hold that the fence doesn't cover is ignored", async (t) => {

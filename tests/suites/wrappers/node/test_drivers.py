@@ -7,7 +7,7 @@ import subprocess
 import databases
 import pytest
 from actors import ERROR_PREFIX, built
-from cluster import free_port
+from cluster import PROGRAM, free_port
 
 
 def empty_database(store, name):
@@ -37,7 +37,7 @@ def test_drivers_of_node(new_store, cluster, request, kind, topic):
         if (kind, topic) == ("postgres", "holds"):
             address["standby"] = free_port()
             stack.enter_context(databases.postgres_standby(*request.getfixturevalue("server"), address["standby"]))
-        environment = cluster.environment | {"ADDRESS": json.dumps(address)}
+        environment = cluster.environment | {"ADDRESS": json.dumps(address), "PALISADE_BIN": str(PROGRAM)}
         subprocess.run(node(built("node") / f"{topic}.test.js"), env=environment, check=True, timeout=120)
 
 

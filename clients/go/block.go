@@ -1,56 +1,53 @@
-// This file binds a hold to a context, and finds the hold that applies to a wrapped pool.
+// This file finds the holds of a context that apply to a wrapped pool.
 
 package palisade
 
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync"
 
 	"palisade.example/palisade/internal/bridge"
 )
 
-type blockKey struct{}
-
-type block struct {
-	fence *Fence
-	hold  Hold
-	outer *block
-}
-
-// Attach returns a child of ctx whose statements carry the token of hold, in each pool that this fence wraps. So does each statement
-// of a transaction that has begun or worked with this context. If you attach several holds to one fence, the last one counts.
-func (f *Fence) Attach(ctx context.Context, hold Hold) context.Context {
-	if hold == nil {
-		panic("palisade: Attach needs a hold, but got nil")
-	}
-	return context.WithValue(ctx, blockKey{}, &block{f, hold, blockOf(ctx)})
-}
-
-func blockOf(ctx context.Context) *block {
-	innermost, _ := ctx.Value(blockKey{}).(*block)
-	return innermost
-}
-
-func outsideBlocks(ctx context.Context) context.Context {
-	return context.WithValue(ctx, blockKey{}, (*block)(nil))
-}
-
 // holdState is what the wrapped pools know about a hold. It must not point to a Lock, whose finalizer would then never run.
 type holdState struct {
-	// claims has a *poolClaim for each *binding.
+	// claims has a *poolClaim for each *binding without a constant hold.
 	claims sync.Map
 	// work is nil unless the hold belongs to [Client.Once].
 	work *openWork
+	// mark caches the result of markOf, which has to decode the sequencer.
+	mark     markID
+	findMark sync.Once
+}
+
+// A markID identifies the high-water mark of a hold. The cluster is empty if it has no key.
+type markID struct {
+	cluster, lock string
+	slot          int
+}
+
+func markOf(hold Hold) markID {
+	state := hold.state()
+	state.findMark.Do(func() {
+		held := hold.facts()
+		state.mark = markID{strings.TrimPrefix(claimsOf(held.Sequencer).Issuer, "palisade:"), held.Lock, held.Slot}
+	})
+	return state.mark
+}
+
+func (m markID) isBefore(other markID) bool {
+	return m.lock < other.lock || m.lock == other.lock && m.slot < other.slot
 }
 
 func isSameHold(a, b Hold) bool {
 	return a.state() == b.state() || isSameLock(a, b) && a.facts().Token == b.facts().Token && !isReleased(a)
 }
 
-func isSameLock(a, b Hold) bool {
-	return a.facts().Lock == b.facts().Lock && a.facts().Slot == b.facts().Slot
-}
+func isSameLock(a, b Hold) bool { return markOf(a) == markOf(b) }
+
+func isUnlocked(hold Hold) bool { return errors.Is(hold.Err(), ErrUnlocked) }
 
 // isReleased reports whether a hold has ended in good order, or only waits for the commit of its job.
 func isReleased(hold Hold) bool {
@@ -61,38 +58,90 @@ func isReleased(hold Hold) bool {
 // A binding is one fence of one wrapped pool.
 type binding struct {
 	fence *Fence
-	// constant and its claim are nil if the hold comes from the context.
+	// constant and its claim are nil if all holds come from the context.
 	constant Hold
 	claim    *poolClaim
+	// enclosing has a *poolClaim for each Hold around the constant one. If a long-lived hold stored these claims, it would
+	// retain every pool that was bound inside its scope.
+	enclosing sync.Map
 }
 
-func bindConstant(fence Fence, hold Hold) *binding { return &binding{&fence, hold, newClaim()} }
+func bindConstant(fence Fence, hold Hold) *binding {
+	return &binding{fence: &fence, constant: hold, claim: newClaim()}
+}
 
-// holdOf returns nil outside a block. The block of another Fence object also counts if it has a lock of this fence. Otherwise a
-// program that creates its fence twice would write without a token.
+// holdOf returns the hold that the caller writes under, or nil outside a block. The block of another Fence object also counts if it
+// has a lock of this fence. Otherwise a program that creates its fence twice would write without a token.
 func (b *binding) holdOf(ctx context.Context) (fitting Hold) {
 	if b.constant != nil {
 		return b.constant
 	}
-	for each := blockOf(ctx); each != nil; each = each.outer {
+	for _, each := range blocksOf(ctx) {
 		switch {
 		case each.fence.store != b.fence.store:
-		case each.fence.Resource == b.fence.Resource && areEqual(each.fence.patterns, b.fence.patterns):
-			return each.hold
-		case fitting == nil && b.fence.accepts(each.hold.facts().Lock):
+		case each.fence.isLike(b.fence):
+			if fitting == nil || b.encloses(each) && !isSameLock(each.hold, fitting) {
+				return each.hold
+			}
+			return fitting
+		case fitting == nil && b.fence.accepts(markOf(each.hold).lock):
 			fitting = each.hold
 		}
 	}
 	return fitting
 }
 
+// holdsOf returns the result of holdOf, followed by all other holds that must be current. It returns nil outside a block.
+func (b *binding) holdsOf(ctx context.Context) []Hold {
+	own := b.holdOf(ctx)
+	if own == nil {
+		return nil
+	}
+	holds, blocks := []Hold{own}, blocksOf(ctx)
+	if len(blocks) == 0 || len(blocks) == 1 && b.constant == nil {
+		return holds
+	}
+	isSeen := map[markID]bool{markOf(own): true}
+	for _, each := range blocks {
+		if mark := markOf(each.hold); each.fence.store == b.fence.store && !isSeen[mark] {
+			isSeen[mark] = true
+			if b.encloses(each) {
+				holds = append(holds, each.hold)
+			}
+		}
+	}
+	return holds
+}
+
+// encloses reports whether a block still counts for the blocks inside it. A hold that the fence would never accept doesn't protect
+// this database.
+func (b *binding) encloses(outer block) bool {
+	f, mark := b.fence, markOf(outer.hold)
+	isOwnCluster := f.Cluster == "" || mark.cluster == "" || mark.cluster == f.Cluster
+	isOwnSlot := f.Capacity <= 0 || mark.slot < f.Capacity
+	return isOwnCluster && isOwnSlot && f.accepts(mark.lock) && !isUnlocked(outer.hold)
+}
+
 func (b *binding) claimOf(hold Hold) *poolClaim {
-	if b.claim != nil {
+	switch {
+	case b.constant == nil:
+		return loadClaim(&hold.state().claims, b)
+	case b.constant.state() == hold.state():
 		return b.claim
 	}
-	known, exists := hold.state().claims.Load(b)
+	b.enclosing.Range(func(other, _ any) bool {
+		if other.(Hold).Err() != nil {
+			b.enclosing.Delete(other)
+		}
+		return true
+	})
+	return loadClaim(&b.enclosing, hold)
+}
+
+func loadClaim(claims *sync.Map, key any) *poolClaim {
+	known, exists := claims.Load(key)
 	if !exists {
-		known, _ = hold.state().claims.LoadOrStore(b, newClaim())
+		known, _ = claims.LoadOrStore(key, newClaim())
 	}
 	return known.(*poolClaim)
 }
@@ -101,7 +150,8 @@ func (b *binding) claimOf(hold Hold) *poolClaim {
 type wrapping struct {
 	store    store
 	bindings []*binding
-	spares   *spares
+	// spares is nil for WrapPgx, which may have only one connection.
+	spares *spares
 	// isInTests is set for a pool of pgx under a private cluster.
 	isInTests bool
 }

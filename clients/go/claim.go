@@ -63,17 +63,28 @@ func (c *poolClaim) run(ctx context.Context, u *use, commit func(*guard) error) 
 // claimHere claims for the holds of the caller, on a connection without a transaction.
 func (g *gate) claimHere(ctx context.Context) error {
 	for _, b := range g.bindings {
-		u := use{binding: b, hold: b.holdOf(ctx)}
-		if u.hold == nil {
-			continue
+		uses := b.usesOf(ctx)
+		for _, u := range uses {
+			if b.claimOf(u.hold).isEnclosed.Load() {
+				g.spares.areNeeded.Store(true)
+			}
 		}
-		if err := requireHeld(u.hold); err != nil {
+		if err := claimAll(ctx, uses, func(held *guard) error { return held.claimAndCommit(ctx, g.link) }); err != nil {
 			return err
 		}
-		if b.claimOf(u.hold).isEnclosed.Load() {
-			g.spares.areNeeded.Store(true)
+	}
+	return nil
+}
+
+// claimAll claims nothing if a hold is known to be lost, because a claim can end the sessions of other holders.
+func claimAll(ctx context.Context, uses []*use, commit func(*guard) error) error {
+	for _, u := range uses {
+		if err := u.requireHeld(); err != nil {
+			return err
 		}
-		if err := u.claimWith(ctx, func(held *guard) error { return held.claimAndCommit(ctx, g.link) }); err != nil {
+	}
+	for _, u := range uses {
+		if err := u.claimWith(ctx, commit); err != nil {
 			return err
 		}
 	}
@@ -82,11 +93,11 @@ func (g *gate) claimHere(ctx context.Context) error {
 
 // claimLate claims while a transaction is open. It prefers another connection, because a rollback would undo the claim.
 func (g *gate) claimLate(ctx context.Context, u *use) error {
-	if g.tx.hasEarlierHold(u) {
+	c := u.binding.claimOf(u.hold)
+	if c.number.Load() == 0 && g.tx.hasLockedMarkOf(u) {
 		// A claim on another connection would end this session.
 		return g.claimInside(ctx, u)
 	}
-	c := u.binding.claimOf(u.hold)
 	if g.store == sqlite && c.number.Load() == 0 {
 		return g.claimInside(ctx, u)
 	}
@@ -135,10 +146,14 @@ func (g *gate) claimInside(ctx context.Context, u *use) error {
 	}
 	u.guard = held
 	u.hasClaimedInside = true
+	u.hasLockedMark = true
 	return nil
 }
 
 func (g *gate) claimElsewhere(ctx context.Context, held *guard) error {
+	if g.spares == nil {
+		return errNoSpare
+	}
 	other, exists := g.spares.borrow(ctx, g.store, func() bool { return g.claimsWellInside(ctx, held) })
 	if !exists {
 		return errNoSpare

@@ -85,7 +85,7 @@ func lenderOf(source driver.Connector, isFull func() bool) bridge.Lender {
 //	db := sql.OpenDB(fence.Connector(pool, lock))
 //
 // db checks like the pool of [Fence.Open]. It borrows a connection only while it uses it, so many holds can share one pool.
-// Closing db leaves the pool open.
+// Holds in a statement's context count as enclosing ones (see [Fence.Attach]). Closing db leaves the pool open.
 func (f *Fence) Connector(pool *sql.DB, hold Hold) driver.Connector {
 	b := &borrower{pool: pool, binding: bindConstant(*f, hold)}
 	b.spares.lender = lenderOf(b, func() bool {

@@ -86,9 +86,6 @@ func (g *guard) callDurably(ctx context.Context, db Execer, function string) err
 
 // check checks the token in a transaction of a wrapped pool. isChecked is false if PostgreSQL's transaction is read-only for now.
 func (g *guard) check(ctx context.Context, tx Execer) (isChecked bool, _ error) {
-	if err := g.requireWriter(); err != nil {
-		return false, err
-	}
 	if g.fence.store != postgres {
 		_, err := g.call(ctx, tx, "share", "")
 		return err == nil, err

@@ -63,12 +63,10 @@ func (p *PgxPool[Tag, Rows, Row]) Begin(ctx context.Context) (*PgxTx[Tag, Rows, 
 	if p.binding.fence.store != postgres {
 		return nil, badArgument("WrapPgx needs a PostgresFence")
 	}
-	u := &use{binding: p.binding, hold: p.binding.constant}
+	uses := p.binding.usesOf(ctx)
 	// The first work and the commit report a failed claim.
-	rejection := requireHeld(u.hold)
-	if rejection == nil {
-		rejection = u.claimWith(ctx, func(g *guard) error { return p.claim(ctx, g) })
-	}
+	rejection := claimAll(ctx, uses, func(g *guard) error { return p.claim(ctx, g) })
+	sortUses(uses)
 	base, err := p.begin(ctx)
 	if err != nil {
 		return nil, err
@@ -76,7 +74,7 @@ func (p *PgxPool[Tag, Rows, Row]) Begin(ctx context.Context) (*PgxTx[Tag, Rows, 
 	return &PgxTx[Tag, Rows, Row]{base: base, gate: &gate{
 		wrapping: wrapping{store: postgres, bindings: []*binding{p.binding}},
 		link:     p.linkTo(base),
-		tx:       transactionState{isOpen: true, uses: []*use{u}, rejection: rejection},
+		tx:       transactionState{isOpen: true, uses: uses, rejection: rejection},
 	}}, nil
 }
 

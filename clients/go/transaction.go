@@ -1,4 +1,4 @@
-// This file gives an open transaction its holds, and checks their tokens before its work and its commit.
+// This file checks the tokens of an open transaction before its work and its commit.
 
 package palisade
 
@@ -19,25 +19,12 @@ type transactionState struct {
 	hasFailed bool
 	// rejection is an error that forbids further work, and the commit.
 	rejection error
-	// uses has at most one hold for each fence. replaced has the released holds from which these have taken over.
-	uses, replaced []*use
-	writes         []*openWrite
+	// uses is in the order of sortUses. droppedMarks has the marks that holds have locked before they left it.
+	uses         []*use
+	droppedMarks map[markID]bool
+	writes       []*openWrite
 	// enclosed has the claims that this transaction has started.
 	enclosed []*poolClaim
-}
-
-// A use is the part of one hold in one transaction.
-type use struct {
-	binding *binding
-	hold    Hold
-	// guard is nil until the transaction can rely on a claim.
-	guard            *guard
-	hasClaimedInside bool
-	isChecked        bool
-	// wasReadOnly is set once PostgreSQL has skipped a check.
-	wasReadOnly bool
-	// hasLockedMark is set once a check has succeeded.
-	hasLockedMark bool
 }
 
 func (t *transactionState) noteWork() {
@@ -45,15 +32,6 @@ func (t *transactionState) noteWork() {
 		t.hasWorked = true
 		t.claimsAtSnapshot = claimCount.Load()
 	}
-}
-
-func (t *transactionState) hasEarlierHold(u *use) bool {
-	for _, earlier := range t.replaced {
-		if earlier.hasLockedMark && isSameLock(earlier.hold, u.hold) {
-			return true
-		}
-	}
-	return false
 }
 
 // forgetChecks is for the moments when the database may have undone them.
@@ -71,43 +49,10 @@ func (g *gate) start(ctx context.Context) {
 	g.tx.isOpen = true
 	g.tx.rejection = g.bind(ctx)
 	for _, u := range g.tx.uses {
-		if err := requireHeld(u.hold); err != nil {
+		if err := u.requireHeld(); err != nil {
 			g.tx.rejection = err
 		}
 	}
-}
-
-// bind gives the transaction the holds of the caller.
-func (g *gate) bind(ctx context.Context) error {
-	for _, b := range g.bindings {
-		if hold := b.holdOf(ctx); hold != nil {
-			if err := g.bindHold(ctx, b, hold); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-func (g *gate) bindHold(ctx context.Context, b *binding, hold Hold) error {
-	for index, earlier := range g.tx.uses {
-		switch {
-		case earlier.binding != b:
-			continue
-		case isSameHold(earlier.hold, hold):
-			return nil
-		case !isReleased(earlier.hold):
-			return refuse("its transaction belongs to another hold, of " + earlier.hold.facts().Lock + "; end that transaction first")
-		}
-		if err := g.checkLateWrite(ctx, earlier); err != nil {
-			return err
-		}
-		g.tx.replaced = append(g.tx.replaced, earlier)
-		g.tx.uses[index] = &use{binding: b, hold: hold}
-		return nil
-	}
-	g.tx.uses = append(g.tx.uses, &use{binding: b, hold: hold})
-	return nil
 }
 
 // admit makes the open transaction ready for the caller's work.
@@ -120,7 +65,7 @@ func (g *gate) admit(ctx context.Context) error {
 	}
 	for _, u := range g.tx.uses {
 		// After a release, only callers outside the block go on.
-		if err := requireHeld(u.hold); err != nil && (!errors.Is(err, ErrUnlocked) || u.binding.holdOf(ctx) != nil) {
+		if err := u.requireHeld(); err != nil && (!errors.Is(err, ErrUnlocked) || u.binding.holdOf(ctx) != nil) {
 			return err
 		}
 	}
@@ -149,6 +94,9 @@ func (g *gate) checkAll(ctx context.Context) error {
 		}
 	}
 	for _, u := range g.tx.uses {
+		if err == nil && u.isInnermost {
+			err = u.guard.requireWriter()
+		}
 		if err == nil && !u.isChecked {
 			err = g.check(ctx, u)
 		}
@@ -212,6 +160,9 @@ func (g *gate) prepareCommit(ctx context.Context) error {
 	}
 	if !g.tx.hasFailed {
 		return nil
+	}
+	if err := g.bind(outsideBlocks(ctx)); err != nil {
+		return err
 	}
 	g.tx.forgetChecks()
 	return g.checkAll(ctx)

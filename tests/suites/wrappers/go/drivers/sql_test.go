@@ -17,7 +17,7 @@ func TestPreparedStatementHasTheHoldOfItsCaller(t *testing.T) {
 		outer, first := newBlock(t)
 		_, second := newBlock(t)
 		stmt := must(open(t, driver).PrepareContext(outer, tokens))
-		expect(t, text(stmt.QueryRowContext(fence.Attach(outer, second))), fmt.Sprint(second.Token()))
+		expect(t, text(stmt.QueryRowContext(fence.Attach(outer, second))), fmt.Sprint(first.Token(), second.Token()))
 		expect(t, text(stmt.QueryRowContext(outer)), fmt.Sprint(first.Token()))
 		expect(t, text(stmt.QueryRow()), "")
 	}

@@ -13,11 +13,9 @@ import (
 
 const (
 	spareWait = time.Second
-	// After a wait in vain, a pooler probably stays full for a while. Otherwise each holder would wait again.
+	// After a wait in vain, a pool or pooler probably stays full for a while. Otherwise each holder would wait again.
 	shortSpareWait = 20 * time.Millisecond
 	fullPeriod     = 10 * time.Second
-	// A pool can fill up during the wait. It also counts the connection that it is opening for us, so this leaves time for that.
-	fullCheckInterval = 50 * time.Millisecond
 )
 
 var errNoSpare = errors.New("no other connection is free")
@@ -36,38 +34,29 @@ type spareLink struct {
 	release func()
 }
 
-// borrow returns a connection on which a claim has begun. It waits for a full pool only if canDoWithout returns false.
+// borrow returns a connection on which a claim has begun. A pool may be full for only a moment, so borrow skips the wait only after
+// one has been in vain, and only if canDoWithout returns true.
 func (s *spares) borrow(ctx context.Context, kind store, canDoWithout func() bool) (_ spareLink, exists bool) {
-	givesUp := func() bool { return !s.areNeeded.Load() && s.lender.IsFull() && canDoWithout() }
-	if givesUp() {
+	wait := s.nextWait()
+	if wait == shortSpareWait && s.lender.IsFull() && canDoWithout() {
 		return spareLink{}, false
 	}
-	wait := s.nextWait()
 	waiting, cancel := context.WithTimeout(outsideBlocks(ctx), wait)
 	defer cancel()
+	defer s.noteWait(ctx, waiting, wait)
 	offers := make(chan spareLink)
 	// Some drivers ignore the context while they connect.
 	go s.offer(waiting, kind, offers)
-	checks := time.NewTicker(fullCheckInterval)
-	defer checks.Stop()
-	for {
-		select {
-		case other, isOffered := <-offers:
-			s.noteWait(ctx, waiting, wait)
-			return other, isOffered
-		case <-waiting.Done():
-			s.noteWait(ctx, waiting, wait)
-			return spareLink{}, false
-		case <-checks.C:
-			if givesUp() {
-				return spareLink{}, false
-			}
-		}
+	select {
+	case other, isOffered := <-offers:
+		return other, isOffered
+	case <-waiting.Done():
+		return spareLink{}, false
 	}
 }
 
 func (s *spares) nextWait() time.Duration {
-	if last := s.waitedInVain.Load(); last != nil && time.Since(*last) < fullPeriod {
+	if last := s.waitedInVain.Load(); last != nil && time.Since(*last) < fullPeriod && !s.areNeeded.Load() {
 		return shortSpareWait
 	}
 	return spareWait

@@ -142,16 +142,32 @@ func TestWrapPgxHasRowsAfterALoss(t *testing.T) {
 	}
 }
 
-func TestPgxDoesNotWaitForAFullPool(t *testing.T) {
+func TestPgxWaitsOnlyOnceForAPoolThatStaysFull(t *testing.T) {
 	db := openPgx(t, 1)
+	for round := 0; round < 3; round++ {
+		tx := must(db.Begin(ctx))
+		must(tx.Exec(ctx, "SELECT 1"))
+		block, _ := newBlock(t)
+		must(tx.Exec(block, insert))
+		check(tx.Commit(ctx))
+	}
+	expect(t, db.Stat().CanceledAcquireCount() <= 1, true)
+	expect(t, takeOrders(), 3)
+}
+
+func TestPgxWaitsForAPoolThatIsFullForAMoment(t *testing.T) {
+	db := openPgx(t, 2)
+	block, _ := newBlock(t)
+	limited, cancel := context.WithTimeout(block, 30*time.Second)
+	defer cancel()
 	tx := must(db.Begin(ctx))
 	defer tx.Rollback(ctx)
 	must(tx.Exec(ctx, "SELECT 1"))
-	block, _ := newBlock(t)
-	must(tx.Exec(block, insert))
+	time.AfterFunc(100*time.Millisecond, must(db.Acquire(ctx)).Release)
+	must(tx.Exec(limited, insert))
+	must(db.Exec(limited, insert))
 	check(tx.Commit(ctx))
-	expect(t, db.Stat().CanceledAcquireCount(), 0)
-	expect(t, takeOrders(), 1)
+	expect(t, takeOrders(), 2)
 }
 
 func TestPgxWaitsForAFullPoolOnceABlockHasUsedTwoConnections(t *testing.T) {

@@ -47,7 +47,8 @@ func (s store) begin(ctx context.Context, db Execer, options sql.TxOptions) erro
 func (s store) beginClaim(ctx context.Context, db Execer) error {
 	switch s {
 	case postgres:
-		return execAll(ctx, db, "BEGIN ISOLATION LEVEL READ COMMITTED, READ WRITE")
+		// READ WRITE would be an error on a standby, so finishClaim asks for it only where it is needed.
+		return execAll(ctx, db, "BEGIN ISOLATION LEVEL READ COMMITTED")
 	case sqlite:
 		return execAll(ctx, db, "BEGIN")
 	}

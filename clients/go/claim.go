@@ -69,8 +69,9 @@ func (g *gate) claimHere(ctx context.Context) error {
 				g.spares.areNeeded.Store(true)
 			}
 		}
-		if err := claimAll(ctx, uses, func(held *guard) error { return held.claimAndCommit(ctx, g.link) }); err != nil {
-			return err
+		err := claimAll(ctx, uses, func(held *guard) error { return held.claimAndCommit(ctx, g.link) })
+		if g.wasOnReplica = err == errReplica; err != nil {
+			return g.store.postponeOnStandby(err)
 		}
 	}
 	return nil
@@ -98,7 +99,7 @@ func (g *gate) claimLate(ctx context.Context, u *use) error {
 		// A claim on another connection would end this session.
 		return g.claimInside(ctx, u)
 	}
-	if g.store == sqlite && c.number.Load() == 0 {
+	if c.number.Load() == 0 && (g.store == sqlite || g.store == postgres && g.wasOnReplica && g.isOnStandby(ctx)) {
 		return g.claimInside(ctx, u)
 	}
 	if number := c.number.Load(); g.tx.hasWorked && (number == 0 || number > g.tx.claimsAtSnapshot) {
@@ -111,7 +112,7 @@ func (g *gate) claimLate(ctx context.Context, u *use) error {
 		g.tx.enclosed = append(g.tx.enclosed, c)
 	}
 	err := u.claimWith(ctx, func(held *guard) error { return g.claimElsewhere(ctx, held) })
-	if err != errNoSpare {
+	if err != errNoSpare && err != errReplica {
 		return err
 	}
 	// The claim itself takes a snapshot before it waits for the last holder.
@@ -121,25 +122,34 @@ func (g *gate) claimLate(ctx context.Context, u *use) error {
 	return g.claimInside(ctx, u)
 }
 
+// requireFreshReads accepts any snapshot on a standby, whose reads can miss the last holder's writes anyway.
 func (g *gate) requireFreshReads(ctx context.Context) error {
 	if g.store != postgres {
 		return nil
 	}
 	level, err := g.link.QueryText(ctx, "SHOW transaction_isolation")
-	if level == "repeatable read" || level == "serializable" {
+	if keepsSnapshot(level) && !g.isOnStandby(ctx) {
 		return refuse("the snapshot of this " + level + " transaction is older than the claim, so it could miss the last holder's " +
 			"writes; begin the transaction with the context from Attach")
 	}
 	return err
 }
 
+func keepsSnapshot(level string) bool { return level == "repeatable read" || level == "serializable" }
+
+// claimInside postpones the claim on a standby. The checks skip that read-only transaction, and reject it if it ever writes.
 func (g *gate) claimInside(ctx context.Context, u *use) error {
 	held, err := u.binding.fence.newGuard(ctx, u.hold)
 	if err != nil {
 		return err
 	}
-	if err := held.findSchema(ctx, g.link); err != nil {
+	mode, err := held.inspect(ctx, g.link)
+	if err != nil {
 		return err
+	}
+	if g.wasOnReplica = mode == standbyMode; g.wasOnReplica {
+		u.guard = held
+		return nil
 	}
 	if _, err := held.call(ctx, g.link, "claim", ""); err != nil {
 		return err
@@ -168,6 +178,9 @@ func (g *gate) claimsWellInside(ctx context.Context, held *guard) bool {
 		// Only a claim outside a transaction can end the sessions of a frozen holder.
 		return held.isAfterRelease
 	}
-	readOnly, err := g.link.QueryText(ctx, "SHOW transaction_read_only")
-	return err == nil && readOnly == "off" && g.requireFreshReads(ctx) == nil
+	if level, err := g.link.QueryText(ctx, "SHOW transaction_isolation"); err != nil || keepsSnapshot(level) {
+		return false
+	}
+	mode, err := g.link.QueryText(ctx, accessModeQuery)
+	return err == nil && accessMode(mode) != readOnlyMode
 }

@@ -77,7 +77,7 @@ func (c *fencedConn) Ping(ctx context.Context) error {
 		return errBusy
 	}
 	if c.isBorrowed && !c.gate.tx.isOpen {
-		if err := c.gate.claimHere(ctx); err != nil {
+		if err := c.gate.claimHere(ctx); err != nil && err != errReplica {
 			return err
 		}
 	}
@@ -95,13 +95,17 @@ func (c *fencedConn) BeginTx(ctx context.Context, options driver.TxOptions) (dri
 	if len(c.gate.tx.uses) > 0 {
 		return nil, refuse("the connection already has an open transaction")
 	}
-	if c.isBorrowed {
-		wanted := sql.TxOptions{Isolation: sql.IsolationLevel(options.Isolation), ReadOnly: options.ReadOnly}
-		return textTx{c}, c.gate.run(ctx, "BEGIN", func() error { return c.gate.store.begin(ctx, c.base, wanted) })
+	text := "BEGIN"
+	if options.ReadOnly {
+		text = "START TRANSACTION READ ONLY"
 	}
-	leave, err := c.gate.enter(ctx, statement{"BEGIN", beginKind})
+	leave, err := c.gate.enter(ctx, statement{text, beginKind})
 	if err != nil {
 		return nil, err
+	}
+	if c.isBorrowed {
+		wanted := sql.TxOptions{Isolation: sql.IsolationLevel(options.Isolation), ReadOnly: options.ReadOnly}
+		return textTx{c}, leave(c.gate.store.begin(ctx, c.base, wanted))
 	}
 	base, err := c.base.begin(ctx, options)
 	return driverTx{c, base}, leave(err)

@@ -27,6 +27,8 @@ type gate struct {
 	isUnsure bool
 	// mayLackAutocommit is set once a statement has named this setting of MySQL. From then on, each one may begin a transaction.
 	mayLackAutocommit bool
+	// wasOnReplica is set if the last claim on this connection met a standby or replica. It is a hint, and never proof.
+	wasOnReplica bool
 	// running counts the fenced statements whose rows haven't ended.
 	running int
 }
@@ -113,8 +115,9 @@ func (g *gate) observe(s statement, err error) error {
 		g.isUnsure = true
 	case s.kind == beginKind:
 		g.tx.isOpen = true
+		g.noteBegin(s)
 	case isControl:
-		g.tx = transactionState{isOpen: s.kind == chainKind}
+		g.tx = transactionState{isOpen: s.kind == chainKind, seemsReadOnly: s.kind == chainKind}
 		g.isUnsure = false
 	}
 	return err
@@ -198,6 +201,9 @@ func (g *gate) prepareLone(ctx context.Context, s statement) error {
 	if err == nil {
 		err = g.admit(ctx)
 	}
+	if err == nil && s.kind == maintenanceKind {
+		err = g.requireNoStandby(ctx)
+	}
 	if err != nil {
 		g.abort()
 		return err
@@ -224,6 +230,7 @@ func (g *gate) finish(ctx context.Context, s statement, err error) error {
 		g.end(g.commits(s))
 		g.isUnsure = false
 		g.start(ctx)
+		g.noteBegin(s)
 	case s.kind == undoKind:
 		g.tx.forgetChecks()
 		g.tx.hasFailed = false

@@ -37,15 +37,6 @@ type guard struct {
 	prefix *string
 }
 
-func (g *guard) findSchema(ctx context.Context, conn bridge.Link) error {
-	if g.fence.store != postgres {
-		return nil
-	}
-	prefix, err := conn.QueryText(ctx, "SELECT "+schemaPrefix)
-	g.prefix = &prefix
-	return err
-}
-
 func (g *guard) requireWriter() error {
 	if g.isShared && !g.fence.SharedWriters {
 		return &Error{Name: "WRONG_MODE", Detail: g.Lock + " is held in shared mode", Advice: "Acquire it exclusively to write."}
@@ -53,7 +44,7 @@ func (g *guard) requireWriter() error {
 	return nil
 }
 
-// call runs claim, share or admit. The condition can be empty. Otherwise it needs PostgreSQL and findSchema.
+// call runs claim, share or admit. The condition can be empty. Otherwise it needs PostgreSQL and inspect.
 func (g *guard) call(ctx context.Context, db Execer, function, condition string) (sql.Result, error) {
 	result, err := db.ExecContext(ctx, g.callText(function)+condition)
 	if err != nil {
@@ -123,7 +114,13 @@ func (g *guard) claimAndCommit(ctx context.Context, conn bridge.Link) error {
 
 // finishClaim claims and commits after beginClaim.
 func (g *guard) finishClaim(ctx context.Context, conn bridge.Link) error {
-	err := g.findSchema(ctx, conn)
+	mode, err := g.inspect(ctx, conn)
+	switch mode {
+	case standbyMode:
+		err = errReplica
+	case readOnlyMode:
+		err = execAll(ctx, conn, "COMMIT AND CHAIN", "SET TRANSACTION READ WRITE")
+	}
 	if err == nil {
 		err = g.callDurably(ctx, conn, "claim")
 	}
@@ -148,6 +145,8 @@ func (g *guard) translate(ctx context.Context, db Execer, err error) error {
 		return noTransaction()
 	case isOwn:
 		return cannotDecide(detail, "")
+	case g.fence.store == mysql && isReplicaError(text):
+		return errReplica
 	case isMissing && strings.Contains(text, "palisade_"):
 		const advice = "If the data is new or the SQL is old, call Fence.Install. If the high-water marks are lost, restore them first."
 		return cannotDecide("the database lacks the SQL of the fence: "+text, advice)

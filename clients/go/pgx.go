@@ -65,16 +65,17 @@ func (p *PgxPool[Tag, Rows, Row]) Begin(ctx context.Context) (*PgxTx[Tag, Rows, 
 	}
 	uses := p.binding.usesOf(ctx)
 	// The first work and the commit report a failed claim.
-	rejection := claimAll(ctx, uses, func(g *guard) error { return p.claim(ctx, g) })
+	rejection := claimAll(ctx, uses, func(g *guard) error { return p.claim(ctx, g, "") })
 	sortUses(uses)
 	base, err := p.begin(ctx)
 	if err != nil {
 		return nil, err
 	}
 	return &PgxTx[Tag, Rows, Row]{base: base, gate: &gate{
-		wrapping: wrapping{store: postgres, bindings: []*binding{p.binding}},
-		link:     p.linkTo(base),
-		tx:       transactionState{isOpen: true, uses: uses, rejection: rejection},
+		wrapping:     wrapping{store: postgres, bindings: []*binding{p.binding}},
+		link:         p.linkTo(base),
+		tx:           transactionState{isOpen: true, uses: uses, rejection: postgres.postponeOnStandby(rejection)},
+		wasOnReplica: rejection == errReplica,
 	}}, nil
 }
 
@@ -95,17 +96,23 @@ func (l pgxLink) QueryText(ctx context.Context, text string) (value string, err 
 // Discard has nothing to do, because pgx closes a connection whose rollback has failed.
 func (pgxLink) Discard() {}
 
-func (p *PgxPool[Tag, Rows, Row]) claim(ctx context.Context, g *guard) error {
+func (p *PgxPool[Tag, Rows, Row]) claim(ctx context.Context, g *guard, access string) error {
 	tx, err := p.begin(ctx)
 	if err != nil {
 		return err
 	}
 	defer tx.Rollback(ctx)
-	if _, err := tx.Exec(ctx, "SET TRANSACTION ISOLATION LEVEL READ COMMITTED, READ WRITE"); err != nil {
+	if _, err := tx.Exec(ctx, "SET TRANSACTION ISOLATION LEVEL READ COMMITTED"+access); err != nil {
 		return err
 	}
-	if err := g.findSchema(ctx, p.linkTo(tx)); err != nil {
+	switch mode, err := g.inspect(ctx, p.linkTo(tx)); {
+	case err != nil:
 		return err
+	case mode == standbyMode:
+		return errReplica
+	case mode == readOnlyMode && access == "":
+		_ = tx.Rollback(ctx)
+		return p.claim(ctx, g, ", READ WRITE")
 	}
 	if err := g.callDurably(ctx, PgxExecer(tx.Exec), "claim"); err != nil {
 		return err

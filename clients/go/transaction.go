@@ -17,6 +17,8 @@ type transactionState struct {
 	claimsAtSnapshot int64
 	// hasFailed is set after an error. The database may have rolled back.
 	hasFailed bool
+	// seemsReadOnly is set if MySQL's transaction may be READ ONLY, and readsOnReplica once a replica has confirmed that.
+	seemsReadOnly, readsOnReplica bool
 	// rejection is an error that forbids further work, and the commit.
 	rejection error
 	// uses is in the order of sortUses. droppedMarks has the marks that holds have locked before they left it.
@@ -36,6 +38,7 @@ func (t *transactionState) noteWork() {
 
 // forgetChecks is for the moments when the database may have undone them.
 func (t *transactionState) forgetChecks() {
+	t.readsOnReplica = false
 	for _, u := range t.uses {
 		u.isChecked = false
 		if u.hasClaimedInside {
@@ -86,6 +89,9 @@ func (g *gate) noteReleaseInTests(ctx context.Context) error {
 }
 
 func (g *gate) checkAll(ctx context.Context) error {
+	if g.readsOnReplica(ctx) {
+		return nil
+	}
 	err := g.requireOpen(ctx)
 	// All claims come before the first check, which takes the snapshot.
 	for _, u := range g.tx.uses {

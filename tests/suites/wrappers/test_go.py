@@ -2,9 +2,11 @@
 
 import subprocess
 
+import databases
 import pytest
 from actors import built
-from program import Program, insert
+from cluster import free_port
+from program import Program, insert, new_name
 
 STORES = ["postgres", "mysql", "sqlite"]
 NUMBERS = "WITH RECURSIVE n(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n WHERE i < 49) SELECT 50 * a.i + b.i FROM n a, n b"
@@ -80,8 +82,39 @@ def test_sqlite_must_keep_the_mark_in_a_crash(fresh, start, options, wrapped, pl
 
 
 @pytest.mark.parametrize("kind", ["postgres"])
-def test_drivers_keep_their_features(fresh, cluster):
-    subprocess.run([built("go") / "drivers", "-test.timeout=2m"], env=cluster.environment | fresh.variables, check=True)
+def test_drivers_keep_their_features(fresh, cluster, server):
+    port = free_port()
+    environment = cluster.environment | fresh.variables | {"STANDBY_PORT": str(port)}
+    with databases.postgres_standby(*server, port):
+        subprocess.run([built("go") / "drivers", "-test.timeout=4m"], env=environment, check=True)
+
+
+@pytest.mark.parametrize("kind", ["mysql"])
+@pytest.mark.parametrize("has_claimed", [False, True])
+@pytest.mark.parametrize("scoped", [False, True])
+def test_replica_serves_only_read_only_transactions(fresh, start, has_claimed, scoped):
+    user = new_name()
+    fresh.sql(f"CREATE USER {user}@'127.0.0.1'")
+    fresh.sql(f"GRANT ALL ON {fresh.address['database']}.* TO {user}@'127.0.0.1'")
+    hold = Program(start("go"), fresh, scoped=scoped, user=user).lock()
+    db = hold.connect()
+    if has_claimed:
+        db.execute("SELECT 1")
+    fresh.sql("SET GLOBAL read_only = ON")
+    try:
+        assert "replica" in db.actor.ask("execute", hold=hold.label, sql="SELECT 1")["message"]
+        db.begin()
+        assert db.attempt("SELECT 1") == "fence"
+        db.do("rollback")
+        db.execute("START TRANSACTION READ ONLY", "SELECT count(*) FROM orders", "COMMIT")
+        db.begin(read_only=True)
+        assert db.execute("SELECT count(*) FROM orders") == ["0"]
+    finally:
+        fresh.sql("SET GLOBAL read_only = OFF")
+    assert db.attempt(insert(1)) == "database"
+    db.do("rollback")
+    db.execute(insert(2))
+    assert (fresh.ids(), fresh.marks()) == ([2], [hold.token])
 
 
 @pytest.mark.parametrize(

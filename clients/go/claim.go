@@ -69,7 +69,10 @@ func (g *gate) claimHere(ctx context.Context) error {
 				g.spares.areNeeded.Store(true)
 			}
 		}
-		err := claimAll(ctx, uses, func(held *guard) error { return held.claimAndCommit(ctx, g.link) })
+		err := claimAll(ctx, uses, func(held *guard) error {
+			g.mayHaveTimeout = true
+			return held.claimAndCommit(ctx, g.link)
+		})
 		if g.wasOnReplica = err == errReplica; err != nil {
 			return g.store.postponeOnStandby(err)
 		}
@@ -169,6 +172,7 @@ func (g *gate) claimElsewhere(ctx context.Context, held *guard) error {
 		return errNoSpare
 	}
 	defer other.release()
+	defer g.store.restoreTimeout(other.Link)
 	return held.finishClaim(ctx, other.Link)
 }
 

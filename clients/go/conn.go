@@ -43,6 +43,9 @@ func (c *fencedConn) Close() error {
 	if c.isBorrowed && c.gate.tx.isOpen {
 		c.gate.abort()
 	}
+	if c.isBorrowed {
+		c.gate.restoreTimeout()
+	}
 	defer c.gate.Forget()
 	return release()
 }
@@ -54,6 +57,7 @@ func (c *fencedConn) IsValid() bool {
 		c.gate.abort()
 	}
 	c.calls = 0
+	c.gate.restoreTimeout()
 	base, canTell := c.base.Conn.(driver.Validator)
 	return !c.isBorrowed && !c.base.isBroken && (!canTell || base.IsValid())
 }

@@ -75,7 +75,7 @@ func wrapRecorder(t *testing.T, hold Hold) (*sql.DB, *recorder) {
 	base := &recorder{failures: map[string]error{}}
 	db := sql.OpenDB(MySQLFence("orders").Connector(sql.OpenDB(base), hold))
 	must(t, db.Ping())
-	expect(t, "the claim", base.take(), "CALL COMMIT")
+	expect(t, "the claim", base.take(), "CALL COMMIT SET")
 	return db, base
 }
 
@@ -127,7 +127,7 @@ func TestRejectionHasBothTokensAndEndsTheHold(t *testing.T) {
 	expect(t, "the write is rejected", errors.As(err, &stale), true)
 	expect(t, "the rejection", *stale, StaleTokenError{"orders", 2, 7, 9})
 	expect(t, "the hold is lost", errors.Is(hold.Err(), ErrLost), true)
-	expect(t, "the statements", base.take(), "START CALL ROLLBACK")
+	expect(t, "the statements", base.take(), "START CALL ROLLBACK SET")
 }
 
 func TestTextOfAUsersErrorIsNoRejection(t *testing.T) {
@@ -145,6 +145,30 @@ func TestBrokenCommitIsNotRepeated(t *testing.T) {
 	_, err := db.Exec("UPDATE t")
 	expect(t, "the write fails", err != nil, true)
 	expect(t, "the statements", base.take(), "START CALL UPDATE COMMIT")
+}
+
+func TestFailedRestoreOfTheTimeoutKeepsTheCommit(t *testing.T) {
+	db, base := wrapRecorder(t, inherit(t, "orders", ""))
+	base.failures["SET"] = driver.ErrBadConn
+	_, err := db.Exec("UPDATE t")
+	must(t, err)
+	expect(t, "the statements", base.take(), "START CALL UPDATE COMMIT SET")
+}
+
+func TestTimeoutIsRestoredOncePerCheckout(t *testing.T) {
+	base, fence, ctx := &recorder{}, MySQLFence("orders"), context.Background()
+	conn, err := sql.OpenDB(fence.Wrap(base)).Conn(ctx)
+	must(t, err)
+	must(t, execAll(fence.Attach(ctx, inherit(t, "orders", "")), conn, "UPDATE t", "UPDATE t"))
+	must(t, execAll(ctx, conn, "DELETE", "DELETE"))
+	must(t, conn.Close())
+	expect(t, "the statements", base.take(), "CALL COMMIT START CALL UPDATE COMMIT START CALL UPDATE COMMIT SET DELETE DELETE")
+}
+
+func TestClaimOnAPoolRestoresTheTimeout(t *testing.T) {
+	base := &recorder{}
+	must(t, MySQLFence("orders").Claim(context.Background(), sql.OpenDB(base), inherit(t, "orders", "")))
+	expect(t, "the statements", base.take(), "CALL COMMIT SET")
 }
 
 func TestCommitFailsAfterASilentRollback(t *testing.T) {
@@ -183,7 +207,7 @@ func TestOpenRowsBlockOtherStatements(t *testing.T) {
 	expect(t, "the statement is refused", errors.Is(err, ErrRefused), true)
 	must(t, rows.Close())
 	must(t, tx.Commit())
-	expect(t, "the statements", base.take(), "START CALL SELECT COMMIT")
+	expect(t, "the statements", base.take(), "START CALL SELECT COMMIT SET")
 }
 
 func TestInheritedLockEndsWithItsFile(t *testing.T) {

@@ -38,6 +38,9 @@ func (r *recorder) ExecContext(_ context.Context, text string, _ []driver.NamedV
 }
 
 func (r *recorder) QueryContext(ctx context.Context, text string, _ []driver.NamedValue) (driver.Rows, error) {
+	if strings.Contains(text, "@@global.read_only") {
+		return &recorder{rows: 1}, nil
+	}
 	_, err := r.ExecContext(ctx, text, nil)
 	return r, err
 }
@@ -119,6 +122,7 @@ func TestFenceAcceptsOnlyItsOwnHolds(t *testing.T) {
 }
 
 func TestRejectionHasBothTokensAndEndsTheHold(t *testing.T) {
+	logged.allow("could not report the rejected write to mysql: palisade: BAD_CONTEXT")
 	hold := inherit(t, "orders", "")
 	db, base := wrapRecorder(t, hold)
 	base.failures["CALL"] = errors.New("Error 30412: palisade: stale token 7, the lowest accepted is 9; acquire the lock again")

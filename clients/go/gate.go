@@ -256,7 +256,7 @@ func (g *gate) fail(s statement, err error) error {
 	case s.kind == endKind, s.kind == chainKind:
 		// Now it is unknown whether a transaction is open.
 		g.abort()
-		return withoutRetry(err)
+		return withoutRetry(g.store.explainReplica(err))
 	default:
 		g.noteFailure()
 	}
@@ -278,7 +278,7 @@ func (g *gate) commitLone(ctx context.Context) error {
 	}
 	if err != nil {
 		g.abort()
-		return withoutRetry(err)
+		return withoutRetry(g.store.explainReplica(err))
 	}
 	g.end(true)
 	return nil

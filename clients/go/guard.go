@@ -145,13 +145,11 @@ func (g *guard) translate(ctx context.Context, db Execer, err error) error {
 		return noTransaction()
 	case isOwn:
 		return cannotDecide(detail, "")
-	case g.fence.store == mysql && isReplicaError(text):
-		return errReplica
 	case isMissing && strings.Contains(text, "palisade_"):
 		const advice = "If the data is new or the SQL is old, call Fence.Install. If the high-water marks are lost, restore them first."
 		return cannotDecide("the database lacks the SQL of the fence: "+text, advice)
 	}
-	return err
+	return g.fence.store.explainReplica(err)
 }
 
 func (g *guard) lowestAccepted(ctx context.Context, db Execer, detail string) int64 {

@@ -25,7 +25,11 @@ const (
 const accessModeQuery = "SELECT CASE WHEN pg_is_in_recovery() THEN 'standby' ELSE current_setting('transaction_read_only') END"
 
 // inspect finds the schema of PostgreSQL's functions and the mode of the open transaction in one round trip.
+// It also recognizes a replica of MySQL, where a claim could otherwise write with the permissions of its procedure's definer.
 func (g *guard) inspect(ctx context.Context, conn bridge.Link) (accessMode, error) {
+	if g.fence.store == mysql && isReadOnlyServer(ctx, conn) {
+		return "", errReplica
+	}
 	if g.fence.store != postgres {
 		return readWriteMode, nil
 	}
@@ -35,9 +39,17 @@ func (g *guard) inspect(ctx context.Context, conn bridge.Link) (accessMode, erro
 	return accessMode(mode), err
 }
 
-// isReplicaError recognizes the error of MySQL and MariaDB for a write under read_only or super_read_only.
-func isReplicaError(text string) bool {
-	return strings.Contains(text, "1290") && strings.Contains(text, "read-only")
+func isReadOnlyServer(ctx context.Context, conn bridge.Link) bool {
+	setting, err := conn.QueryText(ctx, "SELECT @@global.read_only")
+	return err == nil && setting != "0" && setting != "OFF"
+}
+
+// explainReplica replaces the error of MySQL for a check or commit under read_only. A check writes, even if the program only reads.
+func (s store) explainReplica(err error) error {
+	if s == mysql && err != nil && strings.Contains(err.Error(), "1290") && strings.Contains(err.Error(), "read-only") {
+		return errReplica
+	}
+	return err
 }
 
 // isOnStandby takes the snapshot of PostgreSQL's open transaction.
@@ -64,8 +76,7 @@ func (g *gate) requireNoStandby(ctx context.Context) error {
 // The setting can be switched off at any moment, so only the mode of the transaction proves that it can't write.
 func (g *gate) readsOnReplica(ctx context.Context) bool {
 	if g.store == mysql && g.tx.seemsReadOnly && !g.tx.readsOnReplica {
-		setting, err := g.link.QueryText(ctx, "SELECT @@global.read_only")
-		g.tx.readsOnReplica = err == nil && setting != "0" && setting != "OFF" && g.isInReadOnlyTransaction(ctx)
+		g.tx.readsOnReplica = isReadOnlyServer(ctx, g.link) && g.isInReadOnlyTransaction(ctx)
 		g.tx.seemsReadOnly = g.tx.readsOnReplica
 	}
 	return g.tx.readsOnReplica

@@ -185,6 +185,9 @@ func (g *gate) Commit(ctx context.Context, commit, rollback func() error) error 
 		return err
 	}
 	err := commit()
+	if len(g.tx.uses) > 0 {
+		err = g.store.explainReplica(err)
+	}
 	g.end(err == nil)
 	g.isUnsure = g.isUnsure || err != nil
 	return err

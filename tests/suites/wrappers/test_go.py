@@ -104,8 +104,10 @@ def test_replica_serves_only_read_only_transactions(fresh, start, has_claimed, s
     try:
         assert "replica" in db.actor.ask("execute", hold=hold.label, sql="SELECT 1")["message"]
         db.begin()
-        assert db.attempt("SELECT 1") == "fence"
-        db.do("rollback")
+        first, commit = db.attempt("SELECT 1"), db.fails("commit")
+        # With a privileged definer, the check of a hold that has claimed passes, and only its commit fails.
+        assert (first or commit) == "fence"
+        assert fresh.marks() == [hold.token] * has_claimed
         db.execute("START TRANSACTION READ ONLY", "SELECT count(*) FROM orders", "COMMIT")
         db.begin(read_only=True)
         assert db.execute("SELECT count(*) FROM orders") == ["0"]

@@ -73,7 +73,7 @@ func TestReadOnlyDefaultIsNoStandby(t *testing.T) {
 
 // This test ends the standby's recovery, so it must be the last one that uses the standby.
 func TestPromotedStandbyCommitsNoUncheckedWrite(t *testing.T) {
-	db := must(fence.Open("postgres", standby))
+	db := must(fence.Open("pgx", standby))
 	defer db.Close()
 	block, _ := newBlock(t)
 	tx := must(db.BeginTx(block, nil))

@@ -8,7 +8,6 @@ import (
 	"context"
 	"errors"
 	"log"
-	"os"
 	"runtime"
 	"strings"
 	"testing"
@@ -46,7 +45,7 @@ func (l logLines) Write(line []byte) (int, error) {
 func TestGarbageLockEndsUnlessItsValuesAreInUse(t *testing.T) {
 	warnings := make(logLines, 100)
 	log.SetOutput(warnings)
-	defer log.SetOutput(os.Stderr)
+	defer log.SetOutput(&logged)
 	client := connect(t)
 	work := hold(t, client, "garbage/context").Context(background)
 	hold(t, client, "garbage/token").Token()
@@ -68,6 +67,7 @@ func TestGarbageLockEndsUnlessItsValuesAreInUse(t *testing.T) {
 }
 
 func TestOnlyLockOfAClientExpiresAsGarbage(t *testing.T) {
+	logged.allow(t.Name() + " (token")
 	client, err := Connect(Config{TTL: 5 * time.Second})
 	must(t, err)
 	hold(t, client, t.Name(), LockDelay(time.Minute))

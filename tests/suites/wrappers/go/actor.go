@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log"
 	"os"
 
 	_ "github.com/go-sql-driver/mysql"
@@ -25,6 +26,7 @@ type request struct {
 	Port, Size, ID, Connections, Count int
 	Seconds                            float64
 	Patterns, Tables, Roles, Holds     []string
+	Outer                              []string
 	ReadOnly                           bool `json:"read_only"`
 }
 
@@ -100,6 +102,7 @@ func must[T any](value T, err error) T {
 }
 
 func main() {
+	markLoggedErrors()
 	for input := json.NewDecoder(os.Stdin); input.More(); {
 		var r request
 		check(input.Decode(&r))
@@ -114,7 +117,7 @@ func respond(r request) (result answer) {
 		case failure:
 			result = answer{"error": kindOf(cause.error), "message": cause.Error()}
 		default:
-			panic(cause)
+			log.Panic(cause)
 		}
 	}()
 	result = answer{}
@@ -166,7 +169,7 @@ func perform(r request, result answer) {
 		connections[r.Connection] = &connection{Conn: must(poolOf(h).Conn(blockOf(h)))}
 	case "execute":
 		if c != nil {
-			result["rows"] = firstColumn(blockOf(h), c.current(), r.SQL[0])
+			result["rows"] = firstColumn(blockOf(h, r.Outer...), c.current(), r.SQL[0])
 		} else {
 			result["rows"] = firstColumn(blockOf(h), poolOf(h), r.SQL[0])
 		}
@@ -187,7 +190,7 @@ func performOn(c *connection, h *hold, r request) {
 		_ = c.end((*sql.Tx).Rollback)
 		check(c.Close())
 	case "begin":
-		c.tx = must(c.BeginTx(blockOf(h), &sql.TxOptions{ReadOnly: r.ReadOnly}))
+		c.tx = must(c.BeginTx(blockOf(h, r.Outer...), &sql.TxOptions{ReadOnly: r.ReadOnly}))
 	case "commit":
 		check(c.end((*sql.Tx).Commit))
 	case "rollback":
@@ -209,6 +212,10 @@ func open(r request) {
 	switch store {
 	case "postgres":
 		address = fmt.Sprintf("host=%s port=%d user=%s dbname=%s sslmode=disable", r.Host, r.Port, r.User, r.Database)
+		if isStandby() {
+			// lib/pq begins ordinary transactions with READ WRITE, which a standby rejects even without a fence.
+			driver = "pgx"
+		}
 	case "mysql":
 		address = fmt.Sprintf("%s@tcp(%s:%d)/%s?multiStatements=true", r.User, r.Host, r.Port, r.Database)
 	case "sqlite":
@@ -220,6 +227,12 @@ func open(r request) {
 		scopedFence = newFence([]string{"*"})
 		scopedPool = withSize(must(scopedFence.Open(driver, address)), r.Size)
 	}
+}
+
+func isStandby() bool {
+	db := must(sql.Open("postgres", address))
+	defer db.Close()
+	return firstColumn(ctx, db, "SELECT pg_is_in_recovery()")[0] == "true"
 }
 
 func withSize(db *sql.DB, size int) *sql.DB {
@@ -244,11 +257,15 @@ func newFence(patterns []string) *palisade.Fence {
 	return constructors[store](patterns[0], patterns[1:]...)
 }
 
-func blockOf(h *hold) context.Context {
+func blockOf(h *hold, outer ...string) context.Context {
 	if h == nil || scopedFence == nil {
 		return ctx
 	}
-	return scopedFence.Attach(ctx, h.Hold)
+	block := ctx
+	for _, label := range outer {
+		block = scopedFence.Attach(block, holds[label].Hold)
+	}
+	return scopedFence.Attach(block, h.Hold)
 }
 
 func poolOf(h *hold) *sql.DB {

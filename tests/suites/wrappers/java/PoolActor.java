@@ -21,7 +21,7 @@ import java.util.concurrent.Executors;
 import javax.sql.DataSource;
 
 /** Lets the scenarios control a HikariCP pool and its fence. ../README.md has the protocol. */
-final class PoolActor {
+public final class PoolActor {
     private static final Map<String, Object> DONE = Map.of();
 
     private final Palisade client = Palisade.connect();
@@ -43,12 +43,18 @@ final class PoolActor {
         }
     }
 
-    @SuppressWarnings("try")
     private Map<String, Object> answer(Json call) {
-        try (Block block = attach(call.text("hold"))) {
-            return perform(call);
+        try {
+            return performInside(call.list("outer", String.class), call);
         } catch (Exception error) {
             return Map.of("error", classify(error), "message", error.toString());
+        }
+    }
+
+    @SuppressWarnings("try")
+    private Map<String, Object> performInside(List<String> outer, Json call) throws Exception {
+        try (Block block = attach(outer.isEmpty() ? call.text("hold") : outer.get(0))) {
+            return outer.isEmpty() ? perform(call) : performInside(outer.subList(1, outer.size()), call);
         }
     }
 

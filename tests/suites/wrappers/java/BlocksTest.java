@@ -21,10 +21,10 @@ import org.springframework.jdbc.datasource.lookup.AbstractRoutingDataSource;
 /** Checks which hold a statement gets, and where that hold claims. */
 public class BlocksTest extends Fixture {
     @Test
-    public void innermostBlockOfTheThreadCounts() throws Exception {
+    public void allBlocksOfTheThreadCount() throws Exception {
         try (Lock first = lock(name); Lock second = lock(name + "/2"); Block outer = fence.attach(first)) {
             try (Block inner = Fence.postgres(name + "/*", name).attach(second)) {
-                assertHolds(source, second);
+                assertHolds(source, first, second);
                 CompletableFuture.runAsync(() -> assertHolds(source)).join();
             }
             assertHolds(source, first);
@@ -33,16 +33,13 @@ public class BlocksTest extends Fixture {
     }
 
     @Test
-    public void fullPoolIsWaitedForOnceABlockHasUsedTwoConnections() throws Exception {
+    public void poolThatIsFullForAMomentIsWaitedFor() throws Exception {
         pool.setMaximumPoolSize(2);
         for (int id : List.of(1, 2)) {
             try (Connection outer = source.getConnection(); Lock lock = lock(name)) {
                 outer.setAutoCommit(false);
                 Store.execute(outer, "SELECT 1");
-                if (id == 2) {
-                    Connection busy = pool.getConnection();
-                    closeSoon(busy);
-                }
+                closeSoon(pool.getConnection());
                 try (Block block = fence.attach(lock)) {
                     Store.execute(outer, insert(0));
                     jdbc.update(insert(id));

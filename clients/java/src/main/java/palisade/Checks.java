@@ -3,11 +3,10 @@ package palisade;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.ArrayList;
-import java.util.HashSet;
-import java.util.LinkedHashMap;
+import java.util.Comparator;
 import java.util.List;
 import java.util.Map;
-import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import javax.sql.DataSource;
 
 /**
@@ -18,26 +17,37 @@ import javax.sql.DataSource;
 final class Checks {
     private static final class Entry {
         final Guard guard;
+        /** The key that {@link Scope#holds} has given the hold. */
+        final Object group;
         boolean mayHaveOlderSnapshot;
         boolean claimsInside;
         boolean isChecked;
         /** The database has skipped a check. */
         boolean wasReadOnly;
+        /** The transaction only reads on a replica, so it needs neither claim nor check. */
+        boolean isPostponed;
 
-        Entry(Guard guard, boolean mayHaveOlderSnapshot) {
+        Entry(Guard guard, Object group, boolean mayHaveOlderSnapshot) {
             this.guard = guard;
+            this.group = group;
             this.mayHaveOlderSnapshot = mayHaveOlderSnapshot;
+        }
+
+        /** Returns whether the caller has left this hold's scope, and {@code other}, one of its holds, takes that place. */
+        boolean givesWayTo(Guard other, Map<Guard, Object> holds) {
+            return (group.equals(holds.get(other)) || guard.markName.equals(other.markName))
+                    && holds.keySet().stream().noneMatch(guard::isSameHold);
         }
     }
 
     private final Connection db;
     private final DataSource pool;
     private final Commit commit;
-    /** Has the keys of {@link Scope#holds}. */
-    private final Map<Object, Entry> current = new LinkedHashMap<>();
+    /** Invariant: it is sorted by mark, so that all transactions lock their marks in the same order. */
+    private final List<Entry> current = new ArrayList<>();
     /** Also has the holds from which a later one has taken over. */
     private final List<Entry> all = new ArrayList<>();
-    private final Set<String> lockedMarks = new HashSet<>();
+    private final Map<String, Guard> lockedMarks = new ConcurrentHashMap<>();
     private volatile boolean isEmpty = true;
 
     Checks(Connection db, DataSource pool, Commit commit) {
@@ -50,30 +60,32 @@ final class Checks {
         return isEmpty;
     }
 
-    /** Takes the holds of a caller. {@code isUsed} says whether the transaction has had a statement. */
-    void take(Map<Object, Guard> holds, boolean isUsed) throws SQLException {
+    /** Takes a caller's {@link Scope#holds}. {@code isUsed} says whether the transaction has had a statement. */
+    void take(Map<Guard, Object> holds, boolean isUsed) throws SQLException {
         if (!isUsed && !holds.isEmpty()) {
             clear();
         }
-        for (var hold : holds.entrySet()) {
-            Guard guard = hold.getValue();
-            Entry earlier = current.get(hold.getKey());
-            if (earlier != null && earlier.guard.isSameHold(guard)) {
-                continue;
-            }
-            if (earlier != null && !earlier.guard.held.isReleased() && !commit.isAwaitedBy(earlier.guard.held)) {
-                throw FenceException.refused("a statement of " + guard.held + " in a transaction of " + earlier.guard.held
-                        + "; end that transaction first");
-            }
-            if (guard.enclosing.get() != null && guard.enclosing.get() != db) {
-                SpareConnection.noteNeed(pool);
-            }
-            var entry = new Entry(guard, isUsed);
-            current.put(hold.getKey(), entry);
-            all.add(entry);
-            guard.held.commits.add(commit);
-            isEmpty = false;
+        FenceException conflict = findConflict(holds);
+        if (conflict != null) {
+            throw conflict;
         }
+        add(holds, isUsed);
+    }
+
+    /** Takes the holds of a caller that commits. A sibling scope may commit the transaction without becoming a part of it. */
+    void takeUnlessSibling(Map<Guard, Object> holds) {
+        if (findConflict(holds) == null) {
+            add(holds, true);
+        }
+    }
+
+    /** Returns the hold whose check has locked the same mark as this one's would, or null. Any thread may call this. */
+    Guard findLocking(Guard guard) {
+        return lockedMarks.get(guard.markName);
+    }
+
+    boolean hasSkipped() {
+        return current.stream().anyMatch(entry -> !entry.isChecked);
     }
 
     void clear() {
@@ -92,31 +104,34 @@ final class Checks {
 
     /** Makes the next work check again. */
     void forget() {
-        current.values().forEach(entry -> entry.isChecked = false);
+        for (Entry entry : current) {
+            entry.isChecked = false;
+            entry.isPostponed = false;
+        }
     }
 
     void requireNotLost() throws SQLException {
-        for (Entry entry : current.values()) {
+        for (Entry entry : current) {
             entry.guard.requireNotLost();
         }
     }
 
     /** Claims on this connection, whose transaction must not have had a statement. */
     void claimFirst() throws SQLException {
-        for (Entry entry : current.values()) {
+        for (Entry entry : current) {
             entry.guard.claimOnce(db);
         }
     }
 
     void check() throws SQLException {
-        for (Entry entry : current.values()) {
-            if (!entry.isChecked) {
-                claimLate(entry);
-                entry.isChecked = entry.guard.call(db, Store.Check.SHARE_UNLESS_READ_ONLY);
+        for (Entry entry : current) {
+            if (!entry.isChecked && !entry.isPostponed) {
+                entry.isPostponed = entry.guard.canPostpone(db) || !claimLate(entry);
+                entry.isChecked = !entry.isPostponed && entry.guard.call(db, Store.Check.SHARE_UNLESS_READ_ONLY);
                 entry.wasReadOnly |= !entry.isChecked;
-            }
-            if (entry.isChecked) {
-                lockedMarks.add(entry.guard.markName);
+                if (entry.isChecked) {
+                    lockedMarks.put(entry.guard.markName, entry.guard);
+                }
             }
         }
         noteReleaseInTests();
@@ -125,9 +140,9 @@ final class Checks {
     /** A test often runs in one transaction. That keeps the token of a job, and so would hide later writes without one. */
     private void noteReleaseInTests() throws SQLException {
         Store store = null;
-        for (Entry entry : current.values()) {
+        for (Entry entry : current) {
             Guard guard = entry.guard;
-            if (!guard.isPrivate() || !guard.held.isReleased() && !commit.isAwaitedBy(guard.held)) {
+            if (!guard.isPrivate() || !hasEnded(entry)) {
                 return;
             }
             store = guard.store;
@@ -155,7 +170,7 @@ final class Checks {
 
     /** Returns a {@link StaleTokenException} if a newer holder has caused the error, and otherwise the error itself. */
     SQLException recognize(SQLException error) {
-        for (Entry entry : current.values()) {
+        for (Entry entry : current) {
             SQLException recognized =
                     Store.isDisconnection(error) ? entry.guard.recognizeTakeover(pool, error) : entry.guard.recognize(db, error);
             if (recognized != error) {
@@ -165,14 +180,54 @@ final class Checks {
         return error;
     }
 
-    /** Claims for a transaction that began before its hold had claimed. */
-    private void claimLate(Entry entry) throws SQLException {
+    /** Returns the error for a hold that would replace an unreleased one of a sibling scope, or null. */
+    private FenceException findConflict(Map<Guard, Object> holds) {
+        for (Guard guard : holds.keySet()) {
+            for (Entry earlier : current) {
+                if (!carries(guard) && earlier.givesWayTo(guard, holds) && !hasEnded(earlier)) {
+                    return FenceException.refused("a statement of " + guard.held + " in a transaction of " + earlier.guard.held
+                            + "; end that transaction first");
+                }
+            }
+        }
+        return null;
+    }
+
+    private void add(Map<Guard, Object> holds, boolean isUsed) {
+        for (Guard guard : holds.keySet()) {
+            current.removeIf(earlier -> earlier.givesWayTo(guard, holds) && hasEnded(earlier));
+            if (carries(guard)) {
+                continue;
+            }
+            if (guard.enclosing.get() != null && guard.enclosing.get() != db) {
+                SpareConnection.noteNeed(pool);
+            }
+            var entry = new Entry(guard, holds.get(guard), isUsed);
+            current.add(entry);
+            current.sort(Comparator.comparing(each -> each.guard.markName));
+            all.add(entry);
+            guard.held.commits.add(commit);
+            isEmpty = false;
+        }
+    }
+
+    private boolean carries(Guard guard) {
+        return current.stream().anyMatch(entry -> entry.guard.isSameHold(guard));
+    }
+
+    /** Returns whether the hold is released, or stays held only until {@link Once} has seen this transaction commit. */
+    private boolean hasEnded(Entry entry) {
+        return entry.guard.held.isReleased() || commit.isAwaitedBy(entry.guard.held);
+    }
+
+    /** Claims for a transaction that began before its hold had claimed. Returns false if a replica postpones the claim. */
+    private boolean claimLate(Entry entry) throws SQLException {
         Guard guard = entry.guard;
         if (!entry.claimsInside && !guard.hasClaimed(db)) {
             entry.mayHaveOlderSnapshot = true;
             guard.enclosing.set(db);
             // A claim on another connection would wait for this transaction, or end its session.
-            boolean blocksOthers = guard.store.dialect == Dialect.SQLITE || lockedMarks.contains(guard.markName);
+            boolean blocksOthers = guard.store.dialect == Dialect.SQLITE || lockedMarks.containsKey(guard.markName);
             entry.claimsInside = blocksOthers || !guard.claimBeside(db, pool);
         }
         if (entry.mayHaveOlderSnapshot && guard.hasOlderSnapshot(db)) {
@@ -180,8 +235,13 @@ final class Checks {
                     + ", because it could miss the last holder's writes; begin it inside the fenced scope, or use READ COMMITTED");
         }
         entry.mayHaveOlderSnapshot = false;
-        if (entry.claimsInside) {
-            guard.claimInside(db);
+        // SQLite has no replicas, and skips only what its check skips too.
+        if (!entry.claimsInside || guard.claimInside(db) || guard.store.dialect == Dialect.SQLITE) {
+            return true;
         }
+        if (!guard.canPostpone(db)) {
+            throw FenceException.onReplica("claim " + guard.held.name(), "use the primary, or read in a READ ONLY transaction");
+        }
+        return false;
     }
 }

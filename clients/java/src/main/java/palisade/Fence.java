@@ -136,16 +136,20 @@ public final class Fence {
 
     /**
      * Returns a view of the pool that always uses this hold, in all threads. The pool itself stays unfenced, and can serve other holds.
+     * Inside a block of {@link #attach}, the view also checks the block's hold if this fence covers it.
      *
      * @throws FenceException if the fence doesn't accept this lock
      */
     public DataSource wrap(DataSource pool, Held held) throws SQLException {
-        return FencedDataSource.of(Objects.requireNonNull(pool, "pool"), this, bind(held, true));
+        return FencedDataSource.of(Objects.requireNonNull(pool, "pool"), this, requireWriter(bind(held)));
     }
 
     /**
      * Fences the calling thread's statements with this hold, until the block is closed. This applies to each pool that is
      * {@linkplain #wrap(DataSource) wrapped} for this lock and kind of database. Each other thread needs its own block.
+     *
+     * <p>Blocks can be nested, and every enclosing hold is checked too. An enclosing hold stops counting once you have released it
+     * without losing it, or if an inner block has a newer hold of the same lock and slot.
      *
      * @throws FenceException if the fence doesn't accept this lock
      */
@@ -156,9 +160,11 @@ public final class Fence {
 
     /** Raises the high-water mark to the token, so that earlier holders can't write. Commit this before you read. */
     public void claim(Connection db, Held held) throws SQLException {
-        Guard guard = bind(held, false);
+        Guard guard = bind(held);
         guard.requireHeld();
-        guard.call(db, Store.Check.CLAIM);
+        if (!guard.call(db, Store.Check.CLAIM)) {
+            throw FenceException.onReplica("claim " + held.name(), "claim on the primary");
+        }
     }
 
     /** Checks the token at the start of a transaction. It needs an earlier {@link #claim}, and fails outside a transaction. */
@@ -177,16 +183,39 @@ public final class Fence {
 
     /** Returns the guard for the writes of a hold. It stays the same for each {@code user}. */
     Guard guardOf(Held held, Object user) throws SQLException {
-        Guard known = held.guards.get(user);
-        if (known != null) {
-            return known;
+        return requireWriter(findGuard(held, user));
+    }
+
+    /** Works like {@link #guardOf} for a hold around the writing one. It may be shared. Returns null for another slot or cluster. */
+    Guard guardOfEnclosing(Held held, Object user) throws SQLException {
+        try {
+            return findGuard(held, user);
+        } catch (FenceException error) {
+            if (FenceException.OUT_OF_SCOPE.equals(error.getSQLState())) {
+                return null;
+            }
+            throw error;
         }
-        Guard created = bind(held, true);
-        return held.guards.computeIfAbsent(user, absent -> created);
     }
 
     static boolean isPattern(String lock) {
         return lock.equals("*") || lock.endsWith("/*");
+    }
+
+    private Guard findGuard(Held held, Object user) throws SQLException {
+        Guard known = held.guards.get(user);
+        if (known != null) {
+            return known;
+        }
+        Guard created = bind(held);
+        return held.guards.computeIfAbsent(user, absent -> created);
+    }
+
+    private Guard requireWriter(Guard guard) throws FenceException {
+        if (guard.isShared && !allowsSharedWriters) {
+            throw FenceException.outOfScope("WRONG_MODE", guard.held.name() + " is held in shared mode; acquire it exclusively to write");
+        }
+        return guard;
     }
 
     private Store.Rule ruleFor(List<String> roles) throws SQLException {
@@ -212,7 +241,7 @@ public final class Fence {
         return new Fence(store, List.of(patterns), "", Integer.MAX_VALUE, false, store.dialect.label);
     }
 
-    private Guard bind(Held held, boolean writes) throws SQLException {
+    private Guard bind(Held held) throws SQLException {
         if (!accepts(held)) {
             String message = held.name() + " does not protect this resource; acquire " + String.join(" or ", patterns);
             throw FenceException.outOfScope("WRONG_LOCK", message);
@@ -220,9 +249,6 @@ public final class Fence {
         if (held.slot() >= capacity) {
             String message = "slot " + held.slot() + " of " + held.name() + " does not exist here, because the capacity is " + capacity;
             throw FenceException.outOfScope("WRONG_SLOT", message);
-        }
-        if (writes && held.isShared() && !allowsSharedWriters) {
-            throw FenceException.outOfScope("WRONG_MODE", held.name() + " is held in shared mode; acquire it exclusively to write");
         }
         return new Guard(store, findCluster(held), resource, held);
     }

@@ -4,6 +4,7 @@ import java.sql.SQLException;
 
 /** A {@link Fence} hasn't accepted a holder or a statement. Roll back the transaction. */
 public sealed class FenceException extends SQLException permits StaleTokenException {
+    static final String OUT_OF_SCOPE = "PF403";
     private static final long serialVersionUID = 1;
 
     private final String name;
@@ -18,11 +19,15 @@ public sealed class FenceException extends SQLException permits StaleTokenExcept
     }
 
     static FenceException outOfScope(String name, String message) {
-        return new FenceException(name, message, "PF403", null);
+        return new FenceException(name, message, OUT_OF_SCOPE, null);
     }
 
     static FenceException undecided(String message, Throwable cause) {
         return new FenceException("CANNOT_DECIDE", message, "PF500", cause);
+    }
+
+    static FenceException onReplica(String action, String advice) {
+        return undecided("could not " + action + ", because this server is a standby or a read-only replica; " + advice, null);
     }
 
     static FenceException noTransaction() {

@@ -18,6 +18,7 @@ import java.util.Arrays;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
+import java.util.Set;
 
 /**
  * Stands in for a connection, and for each object that comes from it and can write or lead back to the driver's connection. While a
@@ -26,6 +27,7 @@ import java.util.Map;
 final class FencedObject implements InvocationHandler {
     private static final Object[] NO_ARGUMENTS = {};
     private static final Map<Class<?>, Object> NO_RESULTS = Map.of(boolean.class, false, int.class, 0, long.class, 0L);
+    private static final Set<String> LEADING_TO_WRITES = Set.of("unwrap", "insertRow", "updateRow", "deleteRow");
 
     private final Object target;
     private final Gate gate;
@@ -108,6 +110,10 @@ final class FencedObject implements InvocationHandler {
 
     private Object callPlain(Method method, Object[] arguments) throws SQLException {
         String name = method.getName();
+        // Other calls leave the session alone, because they may ask the server about the last statement, as getWarnings does.
+        if (name.startsWith("execute") || LEADING_TO_WRITES.contains(name)) {
+            gate.restoreSession();
+        }
         if (name.equals("unwrap")) {
             gate.current.noteUnwrap();
         } else if (parent != null || name.equals("setSavepoint") || name.startsWith("execSQL")) {

@@ -3,6 +3,7 @@ package palisade;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.Map;
+import java.util.Objects;
 import java.util.concurrent.locks.ReentrantLock;
 import javax.sql.DataSource;
 
@@ -18,6 +19,7 @@ final class Gate {
     }
 
     private static final String INVALID_TERMINATION = "2D000";
+    private static final int PING_SECONDS_MAX = 5;
 
     final Dialect dialect;
     final Commit commit;
@@ -28,6 +30,10 @@ final class Gate {
     private final Checks checks;
     private final ReentrantLock mutex = new ReentrantLock();
     private volatile boolean isClosed;
+    /** The thread that has made the last fenced call. Is null before the first. */
+    private volatile Thread user;
+    /** A check may have changed the settings of the session. */
+    private volatile boolean isSessionChanged;
 
     Gate(Connection db, DataSource pool, Scope scope) {
         this.db = db;
@@ -65,6 +71,36 @@ final class Gate {
     /** Returns whether a call may go straight to the driver. After the close, the driver's connection may serve someone else. */
     boolean isPlain() {
         return checks.isEmpty() && !isClosed && !scope.hasHolds();
+    }
+
+    /** Returns the earlier hold of the claimer's lock and slot that the open transaction has checked, or null. */
+    Guard findEarlierHold(Guard claimer) {
+        Guard found = checks.findLocking(claimer);
+        return found == null || found.replaces(claimer) ? null : found;
+    }
+
+    boolean isCallersOwn() {
+        return user == Thread.currentThread();
+    }
+
+    /** Returns whether this transaction's check blocks a claim on {@code other}. A claim may have ended its session long ago. */
+    boolean canBlock(Guard checked, Connection other) throws SQLException {
+        String catalog = other.getCatalog();
+        return other != db && (Boolean) exclusively(() -> {
+            try {
+                return (current.result.isCopying() || db.isValid(PING_SECONDS_MAX) && checked.locksMark(db))
+                        && Objects.equals(db.getCatalog(), catalog);
+            } catch (SQLException broken) {
+                return false;
+            }
+        });
+    }
+
+    /** Gives code without a lock the session as it was. No fenced transaction may be open. */
+    void restoreSession() {
+        if (isSessionChanged) {
+            isSessionChanged = !store.restoreSession(db);
+        }
     }
 
     boolean isAutoCommit() throws SQLException {
@@ -163,16 +199,23 @@ final class Gate {
     }
 
     Object close() throws SQLException {
+        if (user != null) {
+            Grace.forget(this);
+        }
         if (carriesHold()) {
             return exclusively(this::closeWithHold);
+        }
+        if (!isClosed) {
+            restoreSession();
         }
         isClosed = true;
         db.close();
         return null;
     }
 
+    @SuppressWarnings("try")
     private Object closeWithHold() throws SQLException {
-        try (db) {
+        try (db; Cleanup restore = this::restoreSession) {
             current.close();
         } finally {
             isClosed = true;
@@ -185,6 +228,11 @@ final class Gate {
         if (isClosed) {
             throw new SQLException("the connection is closed", "08003");
         }
+        if (user == null) {
+            Grace.watch(this);
+        }
+        user = Thread.currentThread();
+        isSessionChanged = true;
         Block.noteUse();
         current.catchUp();
     }
@@ -197,7 +245,7 @@ final class Gate {
 
     private Object finish(SqlKind kind, Action action) throws SQLException {
         if (current.isUsed() && (kind == SqlKind.COMMIT || kind == SqlKind.COMMIT_AND_CHAIN)) {
-            takeHoldsIfOpen();
+            checks.takeUnlessSibling(scope.holds());
         }
         return current.finish(kind, action);
     }
@@ -233,10 +281,10 @@ final class Gate {
 
     /** Runs a statement that can't write. It also works after a loss, because frameworks don't expect a failure before the work. */
     private Object control(Action action) throws SQLException {
-        Map<Object, Guard> holds = scope.holds();
+        Map<Guard, Object> holds = scope.holds();
         checks.take(holds, current.isUsed());
         if (!current.isUsed()) {
-            holds.values().forEach(guard -> guard.claimQuietly(db));
+            holds.keySet().forEach(guard -> guard.claimQuietly(db));
         }
         current.noteUse();
         return current.pass(action);
@@ -244,7 +292,7 @@ final class Gate {
 
     private Object maintain(Action action) throws SQLException {
         if (!current.isOpen()) {
-            work(() -> null);
+            work(this::refuseReplica);
             current.catchUp();
             return action.run();
         }
@@ -254,10 +302,18 @@ final class Gate {
         return work(action);
     }
 
+    /** A statement outside the transaction would run unchecked if the replica were promoted just before it. */
+    private Object refuseReplica() throws SQLException {
+        if (checks.hasSkipped() && store.readsOnReplica(db)) {
+            throw FenceException.onReplica("check a maintenance statement", "use the primary");
+        }
+        return null;
+    }
+
     private Object work(Action action) throws SQLException {
-        Map<Object, Guard> holds = scope.holds();
+        Map<Guard, Object> holds = scope.holds();
         checks.take(holds, current.isUsed());
-        current.prepareWork(holds.values());
+        current.prepareWork(holds.keySet());
         if (current.isOpen()) {
             commit.noteWork();
             return current.work(action);

@@ -15,7 +15,8 @@ import javax.sql.DataSource;
 /** Checks the token of one hold in the databases of one pool, and handles its rejection. Threads can share it. */
 final class Guard {
     private interface Claim {
-        void run() throws SQLException;
+        /** Returns false if the server is a replica. */
+        boolean run() throws SQLException;
     }
 
     /** A drill tests the store, so the late write must reach it. */
@@ -25,6 +26,7 @@ final class Guard {
 
     final Store store;
     final Held held;
+    final boolean isShared;
     /** Names the high-water mark, which all holds of a lock and slot share. */
     final String markName;
     /** The connection whose transaction was open before the claim, until that ends. */
@@ -39,11 +41,13 @@ final class Guard {
     private final Map<Connection, Thread> claimsInside = Collections.synchronizedMap(new IdentityHashMap<>());
     /** A rejection that the application hasn't got yet. */
     private final AtomicReference<StaleTokenException> unthrown = new AtomicReference<>();
+    private volatile boolean hasMetReplica;
 
     Guard(Store store, String cluster, String resource, Held held) {
         this.store = store;
         this.resource = resource;
         this.held = held;
+        isShared = held.isShared();
         grant = new Store.Grant(cluster, held.name(), held.slot(), held.token(), held.isAfterRelease());
         markName = cluster + "/" + held.slot() + "/" + held.name();
     }
@@ -51,6 +55,11 @@ final class Guard {
     /** A hold from the environment can have several objects. */
     boolean isSameHold(Guard other) {
         return grant.token() == other.grant.token() && markName.equals(other.markName);
+    }
+
+    /** Returns whether this is the same hold, or a newer one of the same lock and slot. */
+    boolean replaces(Guard other) {
+        return grant.token() >= other.grant.token() && markName.equals(other.markName);
     }
 
     boolean isPrivate() {
@@ -74,6 +83,10 @@ final class Guard {
         }
     }
 
+    boolean locksMark(Connection db) throws SQLException {
+        return store.locksMark(db, grant);
+    }
+
     boolean hasOlderSnapshot(Connection db) throws SQLException {
         try {
             return store.hasOlderSnapshot(db, homeOf(db), grant);
@@ -82,11 +95,16 @@ final class Guard {
         }
     }
 
-    /** Returns false if the check was skipped, because the transaction is read-only. */
+    /** Returns false if the check or the claim was skipped, as {@link Store#check} does. */
     boolean call(Connection db, Store.Check check) throws SQLException {
         requireNotLost();
         try {
-            return store.check(db, homeOf(db), check, grant);
+            boolean hasGrace = check.raisesMark() && grant.isAfterRelease() && store.dialect != Dialect.SQLITE;
+            boolean hasRun = store.check(db, homeOf(db), check, hasGrace && Grace.waive(this, db) ? grant.withoutGrace() : grant);
+            if (!hasRun && check.raisesMark()) {
+                hasMetReplica = true;
+            }
+            return hasRun;
         } catch (SQLException error) {
             SQLException translated = recognize(db, error);
             throw translated == error ? store.explain(error) : translated;
@@ -121,6 +139,7 @@ final class Guard {
                 return store.findHigherMark(db, error, grant);
             } finally {
                 db.rollback();
+                store.restoreSession(db);
             }
         } catch (SQLException | RuntimeException unavailable) {
             return 0;
@@ -151,7 +170,18 @@ final class Guard {
         return claimed.contains(store.addressOf(db)) || !claimed.isEmpty() && db.isReadOnly();
     }
 
-    /** Claims unless that has succeeded before. The transaction of this connection must not have had a statement. */
+    /** Returns whether the open transaction needs neither claim nor check. The claim stays due for the first statement on a primary. */
+    boolean canPostpone(Connection db) throws SQLException {
+        // MySQL's check fails on a replica, so it has to be skipped even after a claim elsewhere.
+        boolean mayBeReplica = hasMetReplica || store.dialect == Dialect.MYSQL;
+        try {
+            return mayBeReplica && !claimed.contains(store.addressOf(db)) && store.readsOnReplica(db);
+        } catch (SQLException error) {
+            throw store.explain(error);
+        }
+    }
+
+    /** Claims unless that has succeeded before, or the server is a replica. The connection's transaction must not have had a statement. */
     void claimOnce(Connection db) throws SQLException {
         claimOnce(db, () -> claimAlone(db));
     }
@@ -163,8 +193,7 @@ final class Guard {
         refuseDeadlock();
         claiming.lock();
         try {
-            if (!hasClaimed(db)) {
-                claim.run();
+            if (!hasClaimed(db) && claim.run()) {
                 claimed.add(store.addressOf(db));
             }
         } finally {
@@ -195,10 +224,13 @@ final class Guard {
         return hasClaimed(db);
     }
 
-    void claimInside(Connection db) throws SQLException {
-        if (call(db, Store.Check.CLAIM_INSIDE)) {
+    /** Returns false if the claim was skipped. */
+    boolean claimInside(Connection db) throws SQLException {
+        boolean hasRun = call(db, Store.Check.CLAIM_INSIDE);
+        if (hasRun) {
             claimsInside.put(db, Thread.currentThread());
         }
+        return hasRun;
     }
 
     void endClaimInside(Connection db) {
@@ -213,23 +245,39 @@ final class Guard {
     }
 
     /** Follows {@link Store#beginClaim}. */
-    private void finishClaim(Connection db) throws SQLException {
+    private boolean finishClaim(Connection db) throws SQLException {
         if (db.getAutoCommit()) {
-            claimAlone(db);
-        } else {
-            call(db, Store.Check.CLAIM);
-            db.commit();
+            return claimAlone(db);
         }
+        boolean hasRun = call(db, Store.Check.CLAIM);
+        db.commit();
+        return hasRun;
     }
 
     @SuppressWarnings("try")
-    private void claimAlone(Connection db) throws SQLException {
+    private boolean claimAlone(Connection db) throws SQLException {
         boolean wasAutoCommit = db.getAutoCommit();
         boolean wasReadOnly = db.isReadOnly();
         try (Cleanup restore = () -> setModes(db, wasAutoCommit, wasReadOnly)) {
             db.setAutoCommit(true);
             setModes(db, true, false);
-            call(db, Store.Check.CLAIM);
+            try {
+                return call(db, Store.Check.CLAIM);
+            } catch (SQLException error) {
+                if (store.dialect != Dialect.POSTGRES || !PostgresStore.READ_ONLY_TRANSACTION.equals(error.getSQLState())) {
+                    throw error;
+                }
+                return claimReadWrite(db);
+            }
+        }
+    }
+
+    /** Claims on a primary with {@code default_transaction_read_only}. */
+    @SuppressWarnings("try")
+    private boolean claimReadWrite(Connection db) throws SQLException {
+        try (Cleanup end = db::rollback) {
+            store.beginClaim(db);
+            return finishClaim(db);
         }
     }
 

@@ -8,9 +8,17 @@ import java.util.concurrent.atomic.AtomicBoolean;
 
 /** Calls the procedures of mysql.sql. They roll the transaction back when they fail. */
 final class MysqlStore extends Store {
+    private static final int ACCESS_DENIED = 1142;
     private static final int NO_TABLE = 1146;
     private static final int NO_PROCEDURE = 1305;
     private static final int NO_SAVEPOINT = 1305;
+    private static final int OPTION_PREVENTS_STATEMENT = 1290;
+    private static final int TRANSACTION_HAS_BEGUN = 1568;
+    private static final int READ_ONLY_TRANSACTION = 1792;
+    /** The SQL sets the variable when it turns MariaDB's timeout on. The application may have chosen another timeout since. */
+    private static final String RESTORE_TIMEOUT = "SET /*M! SESSION idle_write_transaction_timeout = CAST(IF(@palisade_set_timeout "
+            + "AND @@idle_write_transaction_timeout = 30, 0, @@idle_write_transaction_timeout) AS UNSIGNED), */ "
+            + "@palisade_set_timeout = NULL";
 
     private final AtomicBoolean hasLookedForGaps = new AtomicBoolean();
 
@@ -20,6 +28,10 @@ final class MysqlStore extends Store {
 
     @Override
     boolean check(Connection db, Home home, Check check, Grant grant) throws SQLException {
+        // The procedures have the permissions of their definer, which may let them write on a replica.
+        if ((check == Check.CLAIM || check == Check.CLAIM_INSIDE) && isReplica(db)) {
+            return false;
+        }
         try {
             if (check == Check.CLAIM && grant.isAfterRelease()) {
                 execute(db, "SET @palisade_after_release = " + grant.token());
@@ -32,6 +44,43 @@ final class MysqlStore extends Store {
             }
             throw error;
         }
+    }
+
+    /** {@code read_only} can be turned off in the middle of a transaction, so the transaction itself must be READ ONLY. */
+    @Override
+    boolean readsOnReplica(Connection db) throws SQLException {
+        if (!isReplica(db)) {
+            return false;
+        }
+        // Some drivers keep the read-only flag to themselves.
+        if (db.isReadOnly()) {
+            tryExecute(db, "SET TRANSACTION READ ONLY", TRANSACTION_HAS_BEGUN);
+        }
+        // Without autocommit, a transaction starts at its first table. Until then, SET TRANSACTION could make it writable.
+        execute(db, "SELECT min(mark) FROM palisade_marks WHERE FALSE");
+        return isReadOnly(db);
+    }
+
+    /** The procedure accepts a read-only transaction without locking anything. */
+    @Override
+    boolean locksMark(Connection db, Grant grant) throws SQLException {
+        return !isReadOnly(db);
+    }
+
+    @Override
+    boolean restoreSession(Connection db) {
+        try {
+            execute(db, RESTORE_TIMEOUT);
+            return true;
+        } catch (SQLException | RuntimeException brokenOrBusy) {
+            return false;
+        }
+    }
+
+    @Override
+    SQLException explain(SQLException error) {
+        boolean isOnReplica = error.getErrorCode() == OPTION_PREVENTS_STATEMENT && messageOf(error).matches("(?s).*read.only.*");
+        return isOnReplica ? FenceException.onReplica("check the token", "use the primary") : super.explain(error);
     }
 
     @Override
@@ -94,6 +143,30 @@ final class MysqlStore extends Store {
         String warning = hasLookedForGaps.getAndSet(true) ? null : queryText(db, "SELECT CAST(@palisade_warning AS char)");
         if (warning != null) {
             Background.log(Level.WARNING, warning);
+        }
+    }
+
+    private static boolean isReplica(Connection db) throws SQLException {
+        // Newer versions of MariaDB have names instead of numbers.
+        return !List.of("0", "OFF").contains(queryText(db, "SELECT CAST(@@global.read_only AS char)"));
+    }
+
+    /** No variable shows START TRANSACTION READ ONLY, so this tries a locking read. */
+    private static boolean isReadOnly(Connection db) throws SQLException {
+        String probe = "SELECT mark FROM palisade_marks WHERE FALSE FOR UPDATE";
+        return tryExecute(db, probe, READ_ONLY_TRANSACTION, OPTION_PREVENTS_STATEMENT, ACCESS_DENIED) == READ_ONLY_TRANSACTION;
+    }
+
+    /** Returns 0 on success, or the error's number if it is an expected one. */
+    private static int tryExecute(Connection db, String sql, Integer... expected) throws SQLException {
+        try {
+            execute(db, sql);
+            return 0;
+        } catch (SQLException error) {
+            if (!List.of(expected).contains(error.getErrorCode())) {
+                throw error;
+            }
+            return error.getErrorCode();
         }
     }
 }

@@ -10,6 +10,8 @@ import java.util.stream.Stream;
 /** Calls the functions of postgres.sql. */
 final class PostgresStore extends Store {
     static final String FAILED_TRANSACTION = "25P02";
+    static final String READ_ONLY_TRANSACTION = "25006";
+    private static final String READ_COMMITTED = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED";
     private static final String NO_TRANSACTION = "25P01";
     private static final String NO_FUNCTION = "42883";
     private static final String NO_TABLE = "42P01";
@@ -25,7 +27,8 @@ final class PostgresStore extends Store {
             ORDER BY pg_function_is_visible(f.oid) DESC, f.oid LIMIT 1""";
     private static final String FIND_OLDER_SNAPSHOT = """
             SELECT 1 FROM (VALUES %s) AS hold (cluster, lock, slot, token)
-            WHERE current_setting('transaction_isolation') IN ('repeatable read', 'serializable') AND NOT EXISTS (
+            WHERE current_setting('transaction_isolation') IN ('repeatable read', 'serializable') AND NOT pg_is_in_recovery()
+            AND NOT EXISTS (
                 SELECT FROM %spalisade_marks AS m
                 WHERE m.cluster = hold.cluster AND m.lock = hold.lock AND m.slot = hold.slot AND mark >= token)""";
     private static final String FIND_DDL_CHECK = """
@@ -59,10 +62,11 @@ final class PostgresStore extends Store {
         String condition = switch (check) {
             case SHARE_UNLESS_READ_ONLY -> " WHERE current_setting('transaction_read_only') = 'off'";
             case SHARE_IF_WRITTEN -> " WHERE pg_current_xact_id_if_assigned() IS NOT NULL";
-            case CLAIM, CLAIM_INSIDE, SHARE, ADMIT -> "";
+            case CLAIM, CLAIM_INSIDE -> " WHERE NOT pg_is_in_recovery()";
+            case SHARE, ADMIT -> "";
         };
         // After a release, this setting gives the transactions of earlier holders more time for their commit.
-        boolean isPatient = grant.isAfterRelease() && !check.routine.equals(Check.SHARE.routine);
+        boolean isPatient = grant.isAfterRelease() && check.raisesMark();
         String token = home.canPrepare() ? "?" : String.valueOf(grant.token());
         String argument = isPatient ? "set_config('palisade.after_release', " + token + "::text, true)::bigint" : token;
         if (!home.canPrepare()) {
@@ -133,7 +137,30 @@ final class PostgresStore extends Store {
     void beginClaim(Connection db) throws SQLException {
         db.setAutoCommit(false);
         db.rollback();
-        execute(db, "SET TRANSACTION ISOLATION LEVEL READ COMMITTED, READ WRITE");
+        // A standby answers READ WRITE with an error for which HikariCP discards the connection.
+        try (var statement = db.createStatement()) {
+            statement.execute(READ_COMMITTED
+                    + "; SELECT WHERE current_setting('transaction_read_only') = 'on' AND NOT pg_is_in_recovery()");
+            statement.getMoreResults();
+            if (statement.getResultSet().next()) {
+                db.rollback();
+                statement.execute(READ_COMMITTED + ", READ WRITE");
+            }
+        }
+    }
+
+    /** A rollback to a savepoint undoes the setting together with the lock. */
+    @Override
+    boolean locksMark(Connection db, Grant grant) throws SQLException {
+        String hold = grant.cluster() + ":" + grant.slot() + ":" + grant.token() + ":" + hex(grant.lock());
+        return stateOf(db) == State.OPEN
+                && queryText(db, "SELECT 1 WHERE strpos(current_setting('palisade.shared', true), '" + hold + "') > 0") != null;
+    }
+
+    @Override
+    boolean readsOnReplica(Connection db) throws SQLException {
+        // SHOW comes first, because a query would take the snapshot of a transaction on the primary before its claim.
+        return queryText(db, "SHOW transaction_read_only").equals("on") && queryText(db, "SELECT 1 WHERE pg_is_in_recovery()") != null;
     }
 
     @Override

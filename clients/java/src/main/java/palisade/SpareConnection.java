@@ -5,7 +5,6 @@ import java.sql.SQLException;
 import java.time.Duration;
 import java.util.Collections;
 import java.util.Map;
-import java.util.Set;
 import java.util.WeakHashMap;
 import java.util.concurrent.CompletableFuture;
 import javax.sql.DataSource;
@@ -24,20 +23,20 @@ final class SpareConnection implements AutoCloseable {
     private static final Duration FULL_PERIOD = Duration.ofSeconds(10);
     /** Has the {@link System#nanoTime} of the last wait in vain. */
     private static final Map<DataSource, Long> WAITED_IN_VAIN = Collections.synchronizedMap(new WeakHashMap<>());
-    /** These pools have had a block that used a second connection beside the transaction around it. */
-    private static final Set<DataSource> NEEDING_SPARES = Collections.synchronizedSet(Collections.newSetFromMap(new WeakHashMap<>()));
 
     final Connection db;
+    private final Store store;
     private final boolean wasAutoCommit;
 
-    private SpareConnection(Connection db) throws SQLException {
+    private SpareConnection(Connection db, Store store) throws SQLException {
         this.db = db;
+        this.store = store;
         wasAutoCommit = db.getAutoCommit();
     }
 
-    /** Makes later claims wait even if the pool is full, because a claim in a transaction blocks the other connections of its hold. */
+    /** Makes the next claim wait in full again, because a claim in a transaction blocks the other connections of its hold. */
     static void noteNeed(DataSource pool) {
-        NEEDING_SPARES.add(pool);
+        WAITED_IN_VAIN.remove(pool);
     }
 
     /** Returns null if the pool has no connection to the database of {@code own} in time. */
@@ -61,7 +60,8 @@ final class SpareConnection implements AutoCloseable {
         long began = System.nanoTime();
         Long inVain = WAITED_IN_VAIN.get(request.pool);
         boolean seemsFull = inVain != null && began - inVain < FULL_PERIOD.toNanos();
-        boolean mustWait = NEEDING_SPARES.contains(request.pool);
+        // A pool may be full only for a moment, so a claim skips the wait only after one has been in vain.
+        boolean mustWait = !seemsFull;
         while (System.nanoTime() - began < (seemsFull ? SHORT_WAIT : WAIT).toNanos()) {
             Background.await(request.result, 1);
             if (request.result.isDone()) {
@@ -86,6 +86,7 @@ final class SpareConnection implements AutoCloseable {
             if (!db.getAutoCommit()) {
                 db.rollback();
             }
+            store.restoreSession(db);
             db.setAutoCommit(wasAutoCommit);
         }
     }
@@ -111,7 +112,7 @@ final class SpareConnection implements AutoCloseable {
             boolean isTaken = false;
             try {
                 if (!result.isDone() && db.unwrap(Connection.class) != physical && store.addressOf(db).equals(address)) {
-                    spare = new SpareConnection(db);
+                    spare = new SpareConnection(db, store);
                     store.beginClaim(db);
                     isTaken = result.complete(spare);
                 }

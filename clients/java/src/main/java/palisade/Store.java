@@ -34,10 +34,18 @@ abstract class Store {
         Check(String routine) {
             this.routine = routine;
         }
+
+        boolean raisesMark() {
+            return this == CLAIM || this == CLAIM_INSIDE || this == ADMIT;
+        }
     }
 
     /** Invariant: {@code cluster} has only hex digits. */
     record Grant(String cluster, String lock, int slot, long token, boolean isAfterRelease) {
+        Grant withoutGrace() {
+            return new Grant(cluster, lock, slot, token, false);
+        }
+
         /** Returns the four arguments of a check. {@code lockLiteral} is the name of the lock in the dialect of the store. */
         String arguments(String lockLiteral) {
             return arguments(lockLiteral, String.valueOf(token));
@@ -70,7 +78,7 @@ abstract class Store {
         this.dialect = dialect;
     }
 
-    /** Returns false if the check was skipped, because the transaction is read-only. */
+    /** Returns false if the check was skipped because the transaction is read-only, or the claim because the server is a replica. */
     abstract boolean check(Connection db, Home home, Check check, Grant grant) throws SQLException;
 
     abstract void requireTransaction(Connection db) throws SQLException;
@@ -102,6 +110,24 @@ abstract class Store {
 
     /** Tells the database that the holds of the open transaction are released, so that a test run can name its later writes. */
     void noteRelease(Connection db) throws SQLException {}
+
+    /** Returns whether an earlier check of the open transaction still locks the mark. */
+    boolean locksMark(Connection db, Grant grant) throws SQLException {
+        return true;
+    }
+
+    /** Returns whether the open transaction is on a replica and can't write, even if that server becomes the primary. */
+    boolean readsOnReplica(Connection db) throws SQLException {
+        return false;
+    }
+
+    /**
+     * Undoes the session settings of earlier checks. No fenced transaction may be open. Returns false instead of throwing, because the
+     * caller's work has already succeeded or failed.
+     */
+    boolean restoreSession(Connection db) {
+        return true;
+    }
 
     /** Tells the databases behind a routing data source apart, without a round trip. */
     String addressOf(Connection db) throws SQLException {

@@ -8,11 +8,13 @@ import sqlite3
 
 import psycopg
 import pymysql
+import pytest
 from cluster import REPOSITORY
 from releases import source
 
 numbers = itertools.count()
 ORDERS = "CREATE TABLE orders (id int, body text)"
+needs_current_sql = pytest.mark.skipif("PALISADE_SQL_RELEASE" in os.environ, reason="the released SQL lacks this fix")
 
 
 def schema(store):

@@ -27,6 +27,7 @@ def test_nested_transaction_does_not_wait_for_the_outer(hold, store):
 
 
 @pytest.mark.stores(*SERVERS)
+@pytest.mark.logs("mysql: (unexpected EOF|invalid connection)")
 def test_next_holder_ends_a_long_transaction(hold, program, store):
     db = hold.connect()
     db.begin()

@@ -94,7 +94,9 @@ def test_protected_table_rejects_a_stale_outer_hold(language, new_store, start):
     store = new_store()
     program = Program(start(language), store, scoped=True)
     outer, inner = program.lock(), program.lock()
-    program.actor.do("protect", patterns=[outer.name, inner.name], tables=["orders"], roles=[])
+    # In MySQL, a table has only one lock.
+    patterns = [inner.name] if store.kind == "mysql" else [outer.name, inner.name]
+    program.actor.do("protect", patterns=patterns, tables=["orders"], roles=[])
     db = program.connect().nested(outer, inner)
     db.execute(insert(1))
     outer.overtake()

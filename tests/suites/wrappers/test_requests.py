@@ -40,6 +40,7 @@ def open_request(program):
 
 
 @pytest.mark.stores("postgres", "pgbouncer", "mysql")
+@pytest.mark.logs("mysql: (unexpected EOF|invalid connection)")
 def test_only_a_released_holder_gets_time_to_commit(program, second, kind, store, cluster):
     first, db = open_request(program)
     with ThreadPoolExecutor() as threads:

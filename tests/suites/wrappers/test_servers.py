@@ -6,6 +6,7 @@ import databases
 import pytest
 from cluster import free_port, wait_until
 from program import Program, insert
+from stores import needs_current_sql
 
 TIMEOUT = "SELECT @@idle_write_transaction_timeout"
 only_mariadb = pytest.mark.skipif("PALISADE_MYSQLD" in os.environ, reason="only MariaDB has this timeout")
@@ -37,6 +38,7 @@ def test_first_read_of_a_hold_works_on_a_standby(language, store, standby, start
 
 
 @only_mariadb
+@needs_current_sql
 @pytest.mark.stores("mysql")
 @pytest.mark.parametrize("end", ["commit", "rollback", "lone", "stale"])
 @pytest.mark.parametrize("scoped", [True, False])
@@ -62,6 +64,7 @@ def test_connection_returns_to_the_pool_with_its_old_timeout(language, store, st
 
 
 @only_mariadb
+@needs_current_sql
 @pytest.mark.stores("mysql")
 @pytest.mark.parametrize("own", ["0", "30", "100"])
 def test_timeout_lasts_until_the_fenced_transaction_ends(language, store, start, own):

@@ -6,6 +6,9 @@ import psycopg
 import pymysql
 import pytest
 from program import Program, insert
+from stores import needs_current_sql
+
+pytestmark = needs_current_sql
 
 
 @pytest.fixture

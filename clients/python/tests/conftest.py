@@ -1,9 +1,11 @@
 """Starts one cluster and one PostgreSQL server for all tests."""
 
 import itertools
+import os
 import textwrap
 
 import databases
+import error_check
 import psycopg
 import pytest
 from cluster import FEW_NODES, Cluster
@@ -17,13 +19,19 @@ import ctypes, gc, multiprocessing, os, signal, sys, threading, palisade_locks
 signal.signal(signal.SIGINT, signal.default_int_handler)
 client, name = palisade_locks.connect(ttl=60), sys.argv[1]
 """
+error_file = error_check.error_file
+python_logs_no_unexpected_error = error_check.python_logs_no_unexpected_error
+
+
+def pytest_itemcollected(item):
+    error_check.fail_on_uncaught_exceptions(item)
 
 
 @pytest.fixture(scope="session")
 def cluster():
     with Cluster(size=FEW_NODES) as cluster, pytest.MonkeyPatch.context() as patch:
         patch.setenv("PALISADE_CONTEXT", str(cluster.context))
-        patch.setenv("PYTHONPATH", str(ROOT))
+        patch.setenv("PYTHONPATH", os.pathsep.join([str(ROOT), str(error_check.DIRECTORY)]))
         yield cluster
 
 

@@ -18,7 +18,7 @@ from psycopg.rows import scalar_row
 from sqlalchemy import create_engine, text
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
-from support import run, wait_for_release
+from support import output_of, run, wait_for_release
 from test_attach import INSERT, Order, count, fence, write
 
 import palisade_locks
@@ -361,3 +361,51 @@ def test_connection_may_have_the_proxy_of_a_tracer(db, old, overtake):
         assert attached is traced
         overtake()
         traced.cursor().execute(INSERT)
+
+
+def test_pool_resets_its_connection_without_an_error(engine, driver, old):
+    pool = create_engine(engine.url.set(drivername=f"postgresql+{driver.__name__}"))
+    with fence.attach(pool, old):
+        for _ in range(2):
+            write(pool)
+    pool.dispose()
+
+
+@pytest.mark.parametrize("is_subclass", [False, True])
+def test_rollback_without_a_transaction_does_nothing(driver, database_url, old, is_subclass):
+    calls = []
+
+    class Counting(psycopg.Connection if driver is psycopg else psycopg2.extensions.connection):
+        def rollback(self):
+            calls.append("rollback")
+            super().rollback()
+
+    connect = (Counting.connect if driver is psycopg else Counting) if is_subclass else driver.connect
+    with contextlib.closing(connect(database_url)) as db, fence.attach(db, old):
+        db.rollback()
+    assert len(calls) == is_subclass
+
+
+def test_library_can_wrap_the_run_method_of_a_thread(engine, program, database_url):
+    """Sentry replaces `run` like this, if it has patched `start` before the first scope."""
+    code = f"""
+        import sqlalchemy
+        from palisade_locks.fence import PostgresFence
+        start = threading.Thread.start
+        def wrapping_start(thread):
+            run = getattr(thread.run, "__func__", thread.run)
+            thread.run = lambda: run(thread)
+            start(thread)
+        threading.Thread.start = wrapping_start
+        engine = sqlalchemy.create_engine({database_url.replace("postgresql:", "postgresql+psycopg:")!r})
+        def write():
+            with engine.begin() as db:
+                db.exec_driver_sql({INSERT!r})
+        with client.lock(name) as held, PostgresFence(name).attach(engine, held):
+            thread = threading.Thread(target=write)
+            thread.start()
+            thread.join()
+    """
+    with program(code) as process:
+        output_of(process)
+    assert count(engine) == len(marks(engine)) == 1

@@ -127,6 +127,9 @@ class Link:
         """Returns a method of the driver, even if `attach` has replaced it."""
         raw = self._raw()
         method = getattr(type(raw), name, None)
+        # A subclass of psycopg2's connection has no hooks of its own, and its method would lead back to the hook.
+        if base := next((kind for kind in type(raw).__mro__ if kind.__module__ == "psycopg2.extensions"), None):
+            method = getattr(base, name)
         return getattr(method, "palisade_original", method).__get__(raw) if method else getattr(raw, name)
 
     def wait(self, record: Outcome[None] | None) -> None:

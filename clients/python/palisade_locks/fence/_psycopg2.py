@@ -58,6 +58,7 @@ def _replace(kind: type, name: str, fenced: Callable[..., Any]) -> None:
             return original(target, *arguments, **named)
         return fenced(gate, original, target, *arguments, **named)
 
+    vars(call)["palisade_original"] = original
     # `setattr` refuses a class that is written in C. Its dictionary is behind a read-only view, and Python caches its entries.
     (methods,) = gc.get_referents(vars(kind))
     methods[name] = call

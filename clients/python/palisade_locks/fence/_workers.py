@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Executor, Future, ProcessPoolExecutor, ThreadPoolExecutor
 from multiprocessing.pool import Pool, ThreadPool
 from multiprocessing.process import BaseProcess
+from types import MethodType
 from typing import Any
 
 from ._attachment import Attachment
@@ -41,7 +42,9 @@ def _pass_on_to_threads() -> None:
         if attachments := current():
             if thread.daemon:
                 attachments = tuple(dataclasses.replace(each, origin=each.origin or each) for each in attachments)
-            vars(thread)["run"] = functools.partial(run_with, attachments, thread.run)
+            run = thread.run
+            # Sentry unbinds this method, and calls its function with the thread.
+            vars(thread)["run"] = MethodType(lambda _: run_with(attachments, run), thread)
         start(thread)
 
     @functools.wraps(submit)

@@ -30,6 +30,8 @@ class Actor:
         self.blocks = {}
         self.fences = {}
         self.connections = {}
+        # The holds whose scopes enclose the current request, outermost first.
+        self.outer = []
 
     def attached(self, hold):
         return self.fences[hold].attach(self.engine, self.holds[hold]) if hold else contextlib.nullcontext()
@@ -37,7 +39,9 @@ class Actor:
     @contextlib.contextmanager
     def using(self, connection, hold):
         db, first_hold = self.connections[connection]
-        with self.attached(hold if self.fence else first_hold):
+        with contextlib.ExitStack() as scopes:
+            for each in (*self.outer, hold if self.fence else first_hold):
+                scopes.enter_context(self.attached(each))
             yield db
 
     def do_open(self, store, host, port, user, database, size, scoped=False):
@@ -191,6 +195,7 @@ def main():
     actor = Actor()
     for line in sys.stdin:
         request = json.loads(line)
+        actor.outer = request.pop("outer", [])
         try:
             answer = getattr(actor, "do_" + request.pop("do"))(**request) or {}
         except (TypeError, AttributeError, KeyError):

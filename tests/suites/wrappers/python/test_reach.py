@@ -1,36 +1,14 @@
 """A block reaches the work of a FastAPI route and of other processes, and keeps its lock under a frozen clock."""
 
 import ast
-import contextlib
 import graphlib
-import os
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
-from actors import built
 from cluster import PROGRAM, REPOSITORY
-from stores import Postgres
 
 CLIENT = REPOSITORY / "clients/python"
 PROGRAMS = Path(__file__).with_name("programs")
-
-
-@pytest.fixture
-def run(postgres, cluster):
-    """Returns a function that runs Python with a new database. Its table has no triggers."""
-    with contextlib.closing(Postgres(postgres[0], suffix="_test")) as store:
-        packages = os.pathsep.join([str(CLIENT), str(built("python") / "packages"), str(PROGRAMS)])
-        environment = cluster.environment | store.variables | {"PYTHONPATH": packages, "PALISADE_BIN": str(PROGRAM)}
-
-        def run(*arguments, launcher=()):
-            command = [*launcher, sys.executable, "-B", *arguments]
-            done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=120, check=False)
-            assert done.returncode == 0, done.stdout + done.stderr
-            return done.stdout + done.stderr
-
-        yield run
 
 
 @pytest.mark.parametrize("program", ["dependencies", "processes", "frozen"])

@@ -13,6 +13,7 @@ from ._attachment import Attachment
 from ._bridge import Wait, run_plain
 from ._context import attachments_of, detached, in_context, innermost
 from ._gate import Gate
+from ._patches import Patch, unwrapped
 from ._postgres_link import PostgresLink
 from ._statements import classify
 
@@ -167,6 +168,7 @@ async def entered(manager: contextlib.AbstractContextManager[Any], run: Callable
 
 def active_gate(connection: Any, kind: type[Adapter]) -> AsyncGate | None:
     """Returns the gate through which a call of the driver must go, if any."""
+    connection = unwrapped(connection)
     gate = gates.get(id(connection))
     if gate is None:
         return _add_gate(connection, kind) if attachments_of(kind.pool_of(connection)) else None
@@ -185,6 +187,7 @@ def _add_gate(connection: Any, kind: type[Adapter]) -> AsyncGate:
 
 @contextlib.contextmanager
 def attach_connection(connection: Any, kind: type[Adapter], attachment: Attachment) -> Iterator[None]:
+    connection = unwrapped(connection)
     gate = gates.get(id(connection)) or _add_gate(connection, kind)
     attachment.database = gate.link.address()
     gate.attachments.append(attachment)
@@ -195,7 +198,7 @@ def attach_connection(connection: Any, kind: type[Adapter], attachment: Attachme
         gate.attachments.remove(attachment)
 
 
-def detach_method(kind: type, name: str) -> None:
+def detach_method(patch: Patch, kind: type, name: str) -> None:
     """Lets an async method of a pool run without holds. Otherwise a lost lock would cost the pool its connections."""
     original = getattr(kind, name)
 
@@ -204,4 +207,4 @@ def detach_method(kind: type, name: str) -> None:
         with detached():
             return await original(*arguments, **named)
 
-    setattr(kind, name, call)
+    patch.install(kind, name, call)

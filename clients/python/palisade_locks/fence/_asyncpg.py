@@ -10,9 +10,11 @@ from asyncpg.cursor import BaseCursor, Cursor
 from asyncpg.pool import PoolConnectionHolder
 from asyncpg.prepared_stmt import PreparedStatement
 
+from . import _patches
 from ._async_gate import Adapter, active_gate, attach_connection, detach_method, gates
 from ._attachment import Attachment
 from ._context import in_context, installing
+from ._patches import unwrapped
 
 
 class AsyncpgAdapter(Adapter):
@@ -65,9 +67,9 @@ def attach_asyncpg(target: Any, attachment: Attachment) -> Iterator[Any]:
     with installing:
         _hook()
     # A pool lends a proxy of its connection.
-    connection = getattr(target, "_con", target)
+    connection = unwrapped(getattr(target, "_con", target))
     if isinstance(target, Pool):
-        attachment.database = target
+        attachment.database = unwrapped(target)
         block = in_context(attachment)
     elif isinstance(connection, Connection):
         block = attach_connection(connection, AsyncpgAdapter, attachment)
@@ -80,22 +82,22 @@ def attach_asyncpg(target: Any, attachment: Attachment) -> Iterator[Any]:
 @functools.cache
 def _hook() -> None:
     for name in ("execute", "_execute", "_executemany", "_copy_in", "_copy_out"):
-        _replace(Connection, name, lambda _, query, *rest, **named: query)
-    _replace(Connection, "copy_records_to_table", lambda *_, **named: "COPY")
-    _replace(PreparedStatement, "_PreparedStatement__do_execute", _prepared_text)
+        _replace(_patches.ASYNCPG_CONNECTION, Connection, name, lambda _, query, *rest, **named: query)
+    _replace(_patches.ASYNCPG_CONNECTION, Connection, "copy_records_to_table", lambda *_, **named: "COPY")
+    _replace(_patches.ASYNCPG_STATEMENT, PreparedStatement, "_PreparedStatement__do_execute", _prepared_text)
     for name in ("_bind", "_bind_exec", "_exec"):
-        _replace(BaseCursor, name, _prepared_text)
-    _replace(Cursor, "forward", _prepared_text)
+        _replace(_patches.ASYNCPG_BASE_CURSOR, BaseCursor, name, _prepared_text)
+    _replace(_patches.ASYNCPG_CURSOR, Cursor, "forward", _prepared_text)
     for name in ("acquire", "release"):
-        detach_method(PoolConnectionHolder, name)
-    Connection._cleanup = functools.partialmethod(_clean_up, Connection._cleanup)
+        detach_method(_patches.ASYNCPG_POOL, PoolConnectionHolder, name)
+    _patches.ASYNCPG_CONNECTION.wrap(Connection, "_cleanup", _clean_up)
 
 
 def _prepared_text(statement: Any, /, *_: object, **named: object) -> str:
     return str(statement._query)
 
 
-def _replace(kind: type, name: str, text_of: Callable[..., str]) -> None:
+def _replace(patch: _patches.Patch, kind: type, name: str, text_of: Callable[..., str]) -> None:
     original = getattr(kind, name)
 
     @functools.wraps(original)
@@ -113,10 +115,10 @@ def _replace(kind: type, name: str, text_of: Callable[..., str]) -> None:
                 raise
         return await gate.execute(text, send)
 
-    setattr(kind, name, call)
+    patch.install(kind, name, call)
 
 
-def _clean_up(connection: Any, original: Callable[[Any], None]) -> None:
+def _clean_up(original: Callable[[Any], None], connection: Any) -> None:
     if gate := gates.get(id(connection)):
         gate.close()
     original(connection)

@@ -2,11 +2,11 @@
 
 import asyncio
 import contextlib
-import inspect
 from typing import Any, Generic, TypeVar
 
 from .._held import Held
 from ._gate import Attachment
+from ._patches import unwrapped
 from ._plain import attach_plain
 from ._sequencer import Sequencer
 from ._workers import reach_workers
@@ -48,7 +48,7 @@ class Attached(Generic[T]):
 
 def _hooks(target: Any, attachment: Attachment) -> contextlib.AbstractContextManager[Any]:
     # A framework is imported only if the target comes from it.
-    packages = {kind.__module__.partition(".")[0] for kind in type(target).__mro__}
+    packages = {kind.__module__.partition(".")[0] for kind in (*type(target).__mro__, *type(unwrapped(target)).__mro__)}
     if "sqlalchemy" in packages:
         from ._sqlalchemy import attach_sqlalchemy
 
@@ -57,7 +57,7 @@ def _hooks(target: Any, attachment: Attachment) -> contextlib.AbstractContextMan
         from ._django import attach_django
 
         return attach_django(target, attachment)
-    is_async = hasattr(inspect.unwrap(target), "__aenter__")
+    is_async = hasattr(unwrapped(target), "__aenter__")
     if packages & {"asyncpg", "psycopg_pool"} or ("psycopg" in packages and is_async and hasattr(target, "cursor")):
         return _postgres_hooks(target, attachment, packages)
     if is_async or not hasattr(target, "cursor"):

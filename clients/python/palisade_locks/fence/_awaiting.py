@@ -9,16 +9,20 @@ import functools
 import importlib
 import sys
 import threading
+import traceback
 from collections.abc import Callable
 from contextvars import Context, ContextVar
 from types import FrameType
 from typing import Any
 
+from . import _patches
 from ._errors import refused
 
 EXECUTOR = "concurrent.futures.thread"
 # The threads of these packages run each call in a new context.
 COPYING = ("anyio.", "trio.")
+# These packages put functions of their own between a worker thread and its work.
+WRAPPING = ("sentry_sdk.", "opentelemetry.", "ddtrace.", "newrelic.", "elasticapm.", "wrapt.", f"{__package__}._context")
 ENTERING = ("__enter__", "enter_context")
 
 # For each block that the thread has only entered or only left, the change that the awaiting task repeats.
@@ -45,7 +49,7 @@ def follow_anyio() -> None:
             for change in list(changes.values()):
                 change()
 
-    to_thread.run_sync = run_sync
+    _patches.ANYIO.install(to_thread, "run_sync", run_sync)
 
 
 def enter_for_task(block: object, change: Callable[[], None]) -> None:
@@ -71,16 +75,20 @@ def _own_changes() -> dict[object, Callable[[], None]] | None:
 def _is_entered_in_copy() -> bool:
     if threading.current_thread() is threading.main_thread():
         return False
-    frame = sys._getframe(1)
-    while caller := frame.f_back:
-        module = str(caller.f_globals.get("__name__"))
+    work = sys._getframe(1)
+    wrappers: list[FrameType] = []
+    for frame, _ in traceback.walk_stack(work):
+        module = str(frame.f_globals.get("__name__"))
         if module == EXECUTOR or module.startswith(COPYING):
-            return frame.f_code.co_name in ENTERING and (module != EXECUTOR or _is_to_thread(caller))
-        frame = caller
+            return work.f_code.co_name in ENTERING and (module != EXECUTOR or any(map(_is_to_thread, [frame, *wrappers])))
+        if module.startswith(WRAPPING):
+            wrappers.append(frame)
+        else:
+            work, wrappers = frame, []
     return False
 
 
-def _is_to_thread(work_item: FrameType) -> bool:
-    """Recognizes the work of `asyncio.to_thread`."""
-    work = getattr(work_item.f_locals.get("self"), "fn", None)
-    return isinstance(getattr(getattr(work, "func", None), "__self__", None), Context)
+def _is_to_thread(frame: FrameType) -> bool:
+    """Recognizes the work of `asyncio.to_thread` in the frame of the executor's work item, or of a wrapper around the work."""
+    values = [getattr(frame.f_locals.get("self"), "fn", None), *frame.f_locals.values()]
+    return any(type(each) is functools.partial and isinstance(getattr(each.func, "__self__", None), Context) for each in values)

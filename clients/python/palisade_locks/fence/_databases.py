@@ -9,6 +9,7 @@ from .._held import Held
 from ._attach import Attached
 from ._fence import Fence, is_pattern
 from ._link import Link
+from ._patches import unwrapped
 from ._proxies import FencedConnection
 from ._sequencer import Sequencer
 
@@ -89,9 +90,9 @@ def _with_cursors(db: Any) -> Any:
 
 
 def _bare(db: Any) -> Any:
-    return db._raw if isinstance(db, FencedConnection) else db
+    return unwrapped(db._raw if isinstance(db, FencedConnection) else db)
 
 
 def _refuse_async(db: Any) -> None:
-    if hasattr(db, "__aenter__") or hasattr(db, "is_in_transaction"):
+    if hasattr(unwrapped(db), "__aenter__") or hasattr(db, "is_in_transaction"):
         raise TypeError("this fence cannot check tokens through an async connection; for PostgreSQL, use AsyncPostgresFence")

@@ -14,6 +14,7 @@ from django.db import OperationalError, connections
 from django.db.backends.signals import connection_created
 from django.db.backends.utils import CursorWrapper
 
+from . import _patches
 from ._context import attachments_of, detached, in_context, installing
 from ._gate import Attachment, Gate
 from ._in_place import hook, postgres_driver
@@ -28,7 +29,7 @@ def attach_django(target: Any, attachment: Attachment) -> Iterator[Any]:
     if STORES.get(getattr(target, "vendor", "")) != attachment.fence._KIND:
         raise TypeError(f"a {type(attachment.fence).__name__} cannot check {getattr(target, 'vendor', type(target).__name__)}")
     # `django.db.connection` is a proxy, but its methods are bound to the real object.
-    wrapper = target.cursor.__self__
+    wrapper = target.get_autocommit.__self__
     attachment.database = ("django", wrapper.alias)
     attachment.connect = functools.partial(_bare_connection, wrapper)
     attachment.adopt = functools.partial(_adopt, wrapper.alias)
@@ -127,9 +128,13 @@ def _get_cursor(cursor: Any) -> Any:
     return state["cursor"]
 
 
+def _set_cursor(cursor: Any, raw: Any) -> None:
+    vars(cursor)["cursor"] = raw
+
+
 @functools.cache
 def _hook(kind: Any) -> None:
-    kind.connection = property(_get_connection, _set_connection)
+    _patches.DJANGO_DATABASE.install(kind, "connection", property(_get_connection, _set_connection))
     for name in ("connect", "create_cursor", "_close", "is_usable"):
-        setattr(kind, name, _with_bare_connection(kind, name))
-    CursorWrapper.cursor = property(_get_cursor, lambda cursor, raw: vars(cursor).update(cursor=raw))
+        _patches.DJANGO_DATABASE.install(kind, name, _with_bare_connection(kind, name))
+    _patches.DJANGO_CURSOR.install(CursorWrapper, "cursor", property(_get_cursor, _set_cursor))

@@ -14,6 +14,7 @@ from .._errors import PalisadeError
 from ._attachment import Attachment as Attachment
 from ._errors import FenceError, StaleToken, refused
 from ._link import Link, sqlstate_of
+from ._patches import unwrapped
 from ._statements import Kind, classify, first_word
 from ._transaction import Transaction
 
@@ -24,6 +25,11 @@ Find = Callable[[], tuple[Attachment, ...]]
 
 # The gates of the drivers' own connections, by the ID of each. Its hooks must not keep a connection from becoming garbage.
 gates: dict[int, "Gate"] = {}
+
+
+def gate_of(connection: object) -> "Gate | None":
+    """Returns the gate of a driver's connection. A cursor may know its connection only through the proxy of an agent."""
+    return gates.get(id(connection)) or gates.get(id(unwrapped(connection)))
 
 
 class Gate:

@@ -7,14 +7,16 @@ import functools
 import weakref
 from typing import Any
 
+from . import _patches
 from ._attachment import Attachment
 from ._context import installing
 from ._errors import refused
 from ._gate import Find, Gate, gates
+from ._patches import unwrapped
 from ._proxies import UNCHECKABLE, FencedConnection
 
-OF_PSYCOPG = ("commit", "rollback", "close", "transaction")
-OF_OTHERS = (*OF_PSYCOPG, "cursor", "query", "cmd_query", "begin", "start_transaction", "autocommit", "ping")
+# Each connection of psycopg gets its own replacement for this method.
+OF_INSTANCE = "_exec_command"
 
 # This has the same keys as `gates`.
 _sources: dict[int, dict[object, Find]] = {}
@@ -22,7 +24,7 @@ _sources: dict[int, dict[object, Find]] = {}
 
 def postgres_driver(raw: object) -> str | None:
     """Returns the package of a connection, if its cursors can have hooks."""
-    kind: type = type(raw)
+    kind: type = type(unwrapped(raw))
     return _package_of(kind)
 
 
@@ -34,6 +36,7 @@ def _package_of(kind: type) -> str | None:
 
 def hook(raw: Any, fence: Any, source: object, find: Find) -> Gate:
     """Returns the gate of a connection. It applies the attachments of all sources, and `find` returns those of this one."""
+    raw = unwrapped(raw)
     key = id(raw)
     if key not in gates:
         with installing:
@@ -44,7 +47,7 @@ def hook(raw: Any, fence: Any, source: object, find: Find) -> Gate:
 
 
 def remove_source(raw: object, source: object) -> None:
-    _sources.get(id(raw), {}).pop(source, None)
+    _sources.get(id(unwrapped(raw)), {}).pop(source, None)
 
 
 def _add_gate(raw: Any, fence: Any) -> None:
@@ -61,9 +64,11 @@ def _add_gate(raw: Any, fence: Any) -> None:
             from ._psycopg import hook_psycopg
 
             hook_psycopg(gate)
-            _replace_methods(kind, OF_PSYCOPG)
+            _replace_methods(_patches.PSYCOPG_CONNECTION, kind)
         case _:
-            _replace_methods(kind, OF_OTHERS)
+            if not hasattr(kind, "cursor"):
+                raise refused(f"a connection behind a proxy of the type {kind.__name__}", "Attach the driver's own connection.")
+            _replace_methods(_patches.OTHER_CONNECTION, kind)
     _sources[id(raw)] = sources
     gates[id(raw)] = gate
     weakref.finalize(raw, _forget, id(raw)).atexit = False
@@ -82,13 +87,13 @@ def _forget(key: int) -> None:
 
 
 @functools.cache
-def _replace_methods(kind: type, names: tuple[str, ...]) -> None:
-    for name in (*names, *UNCHECKABLE):
-        if callable(getattr(kind, name, None)):
-            _replace(kind, name)
+def _replace_methods(patch: _patches.Patch, kind: type) -> None:
+    for name in patch.names.split():
+        if name != OF_INSTANCE and callable(getattr(kind, name, None)):
+            _replace(patch, kind, name)
 
 
-def _replace(kind: type, name: str) -> None:
+def _replace(patch: _patches.Patch, kind: type, name: str) -> None:
     original = getattr(kind, name)
     is_uncheckable = name in UNCHECKABLE
 
@@ -102,5 +107,4 @@ def _replace(kind: type, name: str) -> None:
             raise refused("this method of a cursor", "Store the cursor instead, or look up its method inside the fenced scope.")
         return getattr(FencedConnection(raw, gate), name)(*arguments, **named)
 
-    vars(call)["palisade_original"] = original
-    setattr(kind, name, call)
+    patch.install(kind, name, call)

@@ -8,6 +8,7 @@ from typing import Any
 from .._held import Held
 from .._outcome import Outcome
 from .._pending import recording_deadline
+from ._patches import unpatched_method
 from ._sequencer import Sequencer
 
 # The longest wait for the second connection of a claim. libpq accepts no shorter one.
@@ -126,11 +127,8 @@ class Link:
     def own(self, name: str) -> Any:
         """Returns a method of the driver, even if `attach` has replaced it."""
         raw = self._raw()
-        method = getattr(type(raw), name, None)
-        # A subclass of psycopg2's connection has no hooks of its own, and its method would lead back to the hook.
-        if base := next((kind for kind in type(raw).__mro__ if kind.__module__ == "psycopg2.extensions"), None):
-            method = getattr(base, name)
-        return getattr(method, "palisade_original", method).__get__(raw) if method else getattr(raw, name)
+        method = unpatched_method(type(raw), name)
+        return method.__get__(raw, type(raw)) if method else getattr(raw, name)
 
     def wait(self, record: Outcome[None] | None) -> None:
         """Waits for the record of a run. The garbage collector must not wait, because it can run in any thread."""

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import Any
 
 from .. import _test_run
+from . import _patches
 
 
 def listen_in_tests() -> None:
@@ -37,24 +38,22 @@ def _pass_on(message: str | None) -> None:
         _test_run.tell(message[message.index(_test_run.START) :].splitlines()[0])
 
 
-def _after(owner: Any, name: str, action: Callable[..., None]) -> None:
+def _after(patch: _patches.Patch, owner: Any, name: str, action: Callable[..., None]) -> None:
     """Makes a function also call `action`, with its result and its arguments."""
-    original = getattr(owner, name)
 
-    @functools.wraps(original)
-    def call(*arguments: Any, **named: Any) -> Any:
+    def call(original: Callable[..., Any], /, *arguments: Any, **named: Any) -> Any:
         result = original(*arguments, **named)
         action(result, *arguments)
         return result
 
-    setattr(owner, name, call)
+    patch.wrap(owner, name, call)
 
 
 def _to_psycopg(driver: Any) -> None:
     def add_handler(connection: Any) -> None:
         connection.add_notice_handler(lambda notice: _pass_on(notice.message_primary))
 
-    _after(driver.BaseConnection, "__init__", lambda _, connection, *rest: add_handler(connection))
+    _after(_patches.PSYCOPG_NOTES, driver.BaseConnection, "__init__", lambda _, connection, *rest: add_handler(connection))
     for connection in instances_of(driver.BaseConnection):
         add_handler(connection)
 
@@ -68,13 +67,16 @@ class Notices(list[str]):
 def _to_psycopg2(driver: Any) -> None:
     def replace_list(connection: Any, *_: object) -> None:
         if type(connection.notices) is list:
-            connection.notices = Notices(connection.notices)
+            _patches.PSYCOPG2_NOTICES.install(connection, "notices", Notices(connection.notices))
 
-    _after(driver, "_connect", replace_list)
+    _after(_patches.PSYCOPG2_NOTES, driver, "_connect", replace_list)
     for connection in instances_of(driver.extensions.connection):
         replace_list(connection)
 
 
 def _to_asyncpg(driver: Any) -> None:
+    def pass_on(_result: None, _connection: Any, fields: dict[str, str], *_: object) -> None:
+        _pass_on(fields.get("M"))
+
     # A pool removes the listeners of each connection that it gets back, and warns about them.
-    _after(driver.Connection, "_process_log_message", lambda _, connection, fields, *rest: _pass_on(fields.get("M")))
+    _after(_patches.ASYNCPG_NOTES, driver.Connection, "_process_log_message", pass_on)

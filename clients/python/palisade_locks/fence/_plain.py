@@ -2,7 +2,6 @@
 
 import contextlib
 import functools
-import inspect
 from collections.abc import Iterator
 from typing import Any
 
@@ -11,6 +10,7 @@ from ._context import innermost
 from ._errors import refused
 from ._gate import Gate
 from ._in_place import hook, postgres_driver
+from ._patches import unwrapped
 from ._proxies import FencedConnection
 from ._sqlite_in_place import guard_sqlite
 
@@ -25,7 +25,7 @@ _attached: dict[int, tuple[list[Attachment], Gate]] = {}
 def attach_plain(target: Any, attachment: Attachment) -> Iterator[Any]:
     given = target._raw if isinstance(target, FencedConnection) else target
     # A tracer, such as that of OpenTelemetry, puts a proxy around the connection.
-    raw = inspect.unwrap(given)
+    raw = unwrapped(given)
     fence: Any = attachment.fence
     if not hasattr(raw, SIGNS[fence._KIND]):
         raise TypeError(f"a {type(fence).__name__} cannot check a connection of {type(raw).__module__}")
@@ -41,7 +41,7 @@ def attach_plain(target: Any, attachment: Attachment) -> Iterator[Any]:
             _prepare_sqlite(gate, attachment)
             if len(attachments) == 1:
                 stack.enter_context(guard_sqlite(gate))
-        yield FencedConnection(raw, gate) if fence._KIND == "sqlite" else given
+        yield FencedConnection(given, gate) if fence._KIND == "sqlite" else given
         # The gate can't send a check before each kind of commit that may follow the block.
         gate.check_writes()
 

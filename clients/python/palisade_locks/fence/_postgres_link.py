@@ -11,6 +11,7 @@ from typing import Any
 from .._held import Held
 from ._errors import old_snapshot
 from ._link import CONNECT_SECONDS, Link
+from ._patches import unwrapped
 from ._sequencer import Sequencer
 from ._spare import watch_spare
 from ._store_errors import _contended, _malformed, _no_claim, _no_marks, _no_share, _stale, _unsafe
@@ -40,7 +41,7 @@ class PostgresLink(Link):
     KNOWS_ROLLBACKS = True
 
     def __init__(self, raw: Any) -> None:
-        super().__init__(raw)
+        super().__init__(unwrapped(raw))
         self._is_psycopg = hasattr(self.driver, "pgconn")
         self._last_status = 0
         # Whether the next check has to send the BEGIN of `begin`.

@@ -9,6 +9,7 @@ from typing import Any, Self
 
 from ._errors import refused
 from ._gate import Gate
+from ._patches import unwrapped
 
 # These reach the database without a statement, or end the transaction unseen.
 UNCHECKABLE = frozenset(
@@ -103,7 +104,8 @@ class FencedCursor(Proxy):
             result = getattr(self._raw, method)(*arguments, **named)
             if is_lone and self._gate.link.STORE != "postgres" and self._raw.description:
                 vars(self)["_rows"] = iter(self._raw.fetchall())
-        return self if result is self._raw else result
+        # The proxy of an agent may return the cursor inside it, whose statements would skip the gate.
+        return self if result is self._raw or unwrapped(result) is unwrapped(self._raw) else result
 
     @contextlib.contextmanager
     def _copy(self, *arguments: Any, **named: Any) -> Iterator[Any]:
@@ -174,7 +176,9 @@ class FencedConnection(Proxy):
         self._gate.forget_check()
 
     def cursor(self, *arguments: Any, **named: Any) -> FencedCursor:
-        return FencedCursor(self._gate.link.own("cursor")(*arguments, **named), self._gate)
+        # An agent sees only the statements of the cursors that its proxy has created.
+        create = self._raw.cursor if hasattr(self._raw, "__wrapped__") else self._gate.link.own("cursor")
+        return FencedCursor(create(*arguments, **named), self._gate)
 
     def commit(self) -> None:
         self._gate.end("commit")

@@ -8,22 +8,23 @@ from typing import Any
 from psycopg import Cursor, ServerCursor
 
 from .._errors import PalisadeError
-from ._gate import Gate, gates
+from . import _patches
+from ._gate import Gate, gate_of
 from ._proxies import text_of
 
 
 def hook_psycopg(gate: Gate) -> None:
     _hook_cursors()
-    vars(gate.link.raw)["_exec_command"] = functools.partial(_command, gate)
+    _patches.PSYCOPG_CONNECTION.install(gate.link.raw, "_exec_command", functools.partial(_command, gate))
 
 
 @functools.cache
 def _hook_cursors() -> None:
-    _replace(Cursor, "execute", Gate.run_statement)
-    _replace(Cursor, "executemany", Gate.run_statement)
-    _replace(Cursor, "copy", _copy)
-    _replace(Cursor, "stream", _stream)
-    _replace(ServerCursor, "execute", Gate.run_statement)
+    _replace(_patches.PSYCOPG_CURSOR, Cursor, "execute", Gate.run_statement)
+    _replace(_patches.PSYCOPG_CURSOR, Cursor, "executemany", Gate.run_statement)
+    _replace(_patches.PSYCOPG_CURSOR, Cursor, "copy", _copy)
+    _replace(_patches.PSYCOPG_CURSOR, Cursor, "stream", _stream)
+    _replace(_patches.PSYCOPG_SERVER_CURSOR, ServerCursor, "execute", Gate.run_statement)
     for name in {"fetchone", "fetchmany", "fetchall", "__next__"}.intersection(vars(ServerCursor)):
         _replace_fetch(name)
 
@@ -34,24 +35,24 @@ def _replace_fetch(name: str) -> None:
 
     @functools.wraps(original)
     def call(cursor: Any, /, *arguments: Any, **named: Any) -> Any:
-        gate = None if cursor.pgresult else gates.get(id(cursor.connection))
+        gate = None if cursor.pgresult else gate_of(cursor.connection)
         with gate.statement(lambda: "FETCH") if gate else contextlib.nullcontext():
             return original(cursor, *arguments, **named)
 
-    setattr(ServerCursor, name, call)
+    _patches.PSYCOPG_SERVER_CURSOR.install(ServerCursor, name, call)
 
 
-def _replace(kind: type, name: str, fenced: Callable[..., Any]) -> None:
+def _replace(patch: _patches.Patch, kind: type, name: str, fenced: Callable[..., Any]) -> None:
     original = getattr(kind, name)
 
     @functools.wraps(original)
     def call(cursor: Any, /, *arguments: Any, **named: Any) -> Any:
-        gate = gates.get(id(cursor.connection))
+        gate = gate_of(cursor.connection)
         if gate is None or not gate.is_active():
             return original(cursor, *arguments, **named)
         return fenced(gate, text_of(gate, name, arguments, named), lambda: original(cursor, *arguments, **named))
 
-    setattr(kind, name, call)
+    patch.install(kind, name, call)
 
 
 @contextlib.contextmanager

@@ -4,7 +4,6 @@ The objects of psycopg2 are written in C, and a program can make cursors of any 
 base classes. For a connection that isn't attached, they only call the original method.
 """
 
-import ctypes
 import functools
 import gc
 import weakref
@@ -14,6 +13,7 @@ from typing import Any
 
 from psycopg2.extensions import connection, cursor  # type: ignore[import-untyped]
 
+from . import _patches
 from ._errors import refused
 from ._gate import Gate, gates
 from ._proxies import BUILDING, EXECUTING, UNCHECKABLE, text_of
@@ -58,13 +58,7 @@ def _replace(kind: type, name: str, fenced: Callable[..., Any]) -> None:
             return original(target, *arguments, **named)
         return fenced(gate, original, target, *arguments, **named)
 
-    vars(call)["palisade_original"] = original
-    # `setattr` refuses a class that is written in C. Its dictionary is behind a read-only view, and Python caches its entries.
-    (methods,) = gc.get_referents(vars(kind))
-    methods[name] = call
-    ctypes.pythonapi.PyType_Modified(ctypes.py_object(kind))
-    if getattr(kind, name) is not call:
-        raise refused("a connection of psycopg2 in this Python", "Use psycopg 3.")
+    (_patches.PSYCOPG2_CONNECTION if kind is connection else _patches.PSYCOPG2_CURSOR).install(kind, name, call)
 
 
 def _execute(gate: Gate, method: Any, target: Any, /, *arguments: Any, **named: Any) -> Any:

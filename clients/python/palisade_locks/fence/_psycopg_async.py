@@ -9,6 +9,7 @@ from typing import Any
 from psycopg import AsyncConnection, AsyncCursor, AsyncServerCursor
 from psycopg.rows import tuple_row
 
+from . import _patches
 from ._async_gate import Adapter, AsyncGate, active_gate, attach_connection, entered
 from ._attachment import Attachment
 from ._context import installing
@@ -67,7 +68,8 @@ class PsycopgAdapter(Adapter):
             await gate.link.wait_for_records()
             return result
 
-        vars(self._connection()).update(_exec_command=functools.partial(_command, gate), wait=wait)
+        _patches.ASYNC_CONNECTION.install(self._connection(), "_exec_command", functools.partial(_command, gate))
+        _patches.ASYNC_CONNECTION.install(self._connection(), "wait", wait)
 
 
 class CursorAdapter:
@@ -111,26 +113,26 @@ def attach_psycopg_async(target: Any, attachment: Attachment) -> Iterator[Any]:
 
 @functools.cache
 def hook_async_classes() -> None:
-    _replace_async(AsyncCursor, "execute", _execute)
-    _replace_async(AsyncCursor, "executemany", _execute)
-    _replace_async(AsyncServerCursor, "execute", _execute)
+    _replace_async(_patches.ASYNC_CURSOR, AsyncCursor, "execute", _execute)
+    _replace_async(_patches.ASYNC_CURSOR, AsyncCursor, "executemany", _execute)
+    _replace_async(_patches.ASYNC_SERVER_CURSOR, AsyncServerCursor, "execute", _execute)
     for name in {"fetchone", "fetchmany", "fetchall", "__anext__"}.intersection(vars(AsyncServerCursor)):
-        _replace_async(AsyncServerCursor, name, _fetch)
-    _replace_async(AsyncConnection, "commit", lambda gate, _: gate.call(gate.end, "commit"))
-    _replace_async(AsyncConnection, "rollback", lambda gate, _: gate.call(gate.end, "rollback"))
-    _replace_async(AsyncConnection, "close", _close)
+        _replace_async(_patches.ASYNC_SERVER_CURSOR, AsyncServerCursor, name, _fetch)
+    _replace_async(_patches.ASYNC_CONNECTION, AsyncConnection, "commit", lambda gate, _: gate.call(gate.end, "commit"))
+    _replace_async(_patches.ASYNC_CONNECTION, AsyncConnection, "rollback", lambda gate, _: gate.call(gate.end, "rollback"))
+    _replace_async(_patches.ASYNC_CONNECTION, AsyncConnection, "close", _close)
     for name in ("tpc_begin", "tpc_prepare", "tpc_commit"):
-        _replace_async(AsyncConnection, name, _refuse)
-    _replace(AsyncCursor, "copy", _copy)
-    _replace(AsyncCursor, "stream", _stream)
-    _replace(AsyncConnection, "transaction", _transaction)
+        _replace_async(_patches.ASYNC_CONNECTION, AsyncConnection, name, _refuse)
+    _replace(_patches.ASYNC_CURSOR, AsyncCursor, "copy", _copy)
+    _replace(_patches.ASYNC_CURSOR, AsyncCursor, "stream", _stream)
+    _replace(_patches.ASYNC_CONNECTION, AsyncConnection, "transaction", _transaction)
 
 
 Send = functools.partial[Any]
 Fenced = Callable[[AsyncGate, Send], Any]
 
 
-def _replace(kind: type, name: str, fenced: Fenced) -> None:
+def _replace(patch: _patches.Patch, kind: type, name: str, fenced: Fenced) -> None:
     original = getattr(kind, name)
 
     @functools.wraps(original)
@@ -139,19 +141,19 @@ def _replace(kind: type, name: str, fenced: Fenced) -> None:
             return fenced(gate, functools.partial(original, owner, *arguments, **named))
         return original(owner, *arguments, **named)
 
-    setattr(kind, name, call)
+    patch.install(kind, name, call)
 
 
-def _replace_async(kind: type, name: str, fenced: Fenced) -> None:
+def _replace_async(patch: _patches.Patch, kind: type, name: str, fenced: Fenced) -> None:
     """Works like `_replace`, but looks for the gate in the task that awaits."""
-    _replace(kind, name, fenced)
+    _replace(patch, kind, name, fenced)
     choose = getattr(kind, name)
 
     @functools.wraps(choose)
     async def call(*arguments: Any, **named: Any) -> Any:
         return await choose(*arguments, **named)
 
-    setattr(kind, name, call)
+    patch.install(kind, name, call)
 
 
 def _text(gate: AsyncGate, send: Send) -> Callable[[], str]:

@@ -9,15 +9,16 @@ from typing import Any
 from psycopg import Connection, Cursor, ServerCursor
 from psycopg_pool import AsyncConnectionPool, ConnectionPool
 
+from . import _patches
 from ._async_gate import detach_method
 from ._attachment import Attachment
-from ._context import attachments_of, detached, in_context, installing
+from ._context import attachments_of, in_context, installing, run_with
 from ._in_place import hook
 from ._psycopg import _hook_cursors
 from ._psycopg_async import hook_async_classes
 
 # These run the pool's own statements and callbacks, which must also work after a loss.
-UPKEEP = ("_connect", "_check_connection", "_reset_connection", "check")
+UPKEEP = _patches.PSYCOPG_POOL.names.split()
 
 
 @contextlib.contextmanager
@@ -36,7 +37,7 @@ def attach_psycopg_pool(target: Any, attachment: Attachment) -> Iterator[Any]:
 def _hook_async_pools() -> None:
     hook_async_classes()
     for name in UPKEEP:
-        detach_method(AsyncConnectionPool, name)
+        detach_method(_patches.ASYNC_POOL, AsyncConnectionPool, name)
 
 
 @functools.cache
@@ -44,16 +45,16 @@ def _hook_pools() -> None:
     _hook_cursors()
     # A pool has no list of the connections that it has lent before the block.
     for name in ("execute", "executemany", "copy", "stream"):
-        _add_gate_before(Cursor, name)
+        _add_gate_before(_patches.PSYCOPG_CURSOR, Cursor, name)
     for name in {"execute", "fetchone", "fetchmany", "fetchall", "__next__"}.intersection(vars(ServerCursor)):
-        _add_gate_before(ServerCursor, name)
+        _add_gate_before(_patches.PSYCOPG_SERVER_CURSOR, ServerCursor, name)
     for name in ("transaction", "tpc_begin"):
-        _add_gate_before(Connection, name)
+        _add_gate_before(_patches.PSYCOPG_CONNECTION, Connection, name)
     for name in UPKEEP:
-        setattr(ConnectionPool, name, detached()(getattr(ConnectionPool, name)))
+        _patches.PSYCOPG_POOL.wrap(ConnectionPool, name, functools.partial(run_with, ()))
 
 
-def _add_gate_before(kind: type, name: str) -> None:
+def _add_gate_before(patch: _patches.Patch, kind: type, name: str) -> None:
     original = getattr(kind, name)
 
     @functools.wraps(original)
@@ -63,7 +64,7 @@ def _add_gate_before(kind: type, name: str) -> None:
             return getattr(owner, name)(*arguments, **named)
         return original(owner, *arguments, **named)
 
-    setattr(kind, name, call)
+    patch.install(kind, name, call)
 
 
 def _add_gate(connection: Any) -> bool:

@@ -20,6 +20,7 @@ from sqlalchemy.util.concurrency import await_only, in_greenlet
 
 from .._pending import recording_deadline
 from .._uncommitted import Job, Uncommitted
+from . import _patches
 from ._context import attachments_of, detached, extended, in_context, innermost, installing
 from ._errors import refused
 from ._gate import Attachment, Find, Gate
@@ -56,7 +57,7 @@ def attach_sqlalchemy(target: Any, attachment: Attachment) -> Iterator[Any]:
     _prepare(engine, attachment)
     if own is not engine:
         dialect: Any = engine.dialect
-        dialect.execution_ctx_cls = _fenced_context(dialect.execution_ctx_cls)
+        _patches.SQLALCHEMY_DIALECT.install(dialect, "execution_ctx_cls", _fenced_context(dialect.execution_ctx_cls))
     try:
         with manager:
             yield target
@@ -150,7 +151,7 @@ def _follow_all_engines() -> None:
         _follow(engine)
         return raw_connection(engine)
 
-    Engine.raw_connection = followed_connection  # type: ignore[method-assign,assignment]
+    _patches.SQLALCHEMY_ENGINE.install(Engine, "raw_connection", followed_connection)
     for engine in instances_of(Engine):
         _follow(engine)
 
@@ -192,7 +193,7 @@ def _hook_raw_connections() -> None:
             _fence(pooled, pooled._pool._dialect, None)
         return cursor(pooled, *arguments, **named)
 
-    _ConnectionFairy.cursor = fenced_cursor  # type: ignore[method-assign,assignment]
+    _patches.SQLALCHEMY_POOLED.install(_ConnectionFairy, "cursor", fenced_cursor)
 
 
 def _has_gate(pooled: Any) -> bool:
@@ -237,7 +238,7 @@ def _add_gate(pooled: Any, fence: Any, find: Find) -> Gate:
         return hook(raw, fence, "sqlalchemy", find)
     gate = Gate(fence._link(raw), find)
     pooled.dbapi_connection = FencedConnection(raw, gate)
-    pooled.__class__ = _without_driver(pooled.__class__)
+    _patches.SQLALCHEMY_POOLED.install(pooled, "__class__", _without_driver(pooled.__class__))
     return gate
 
 

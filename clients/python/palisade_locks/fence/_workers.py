@@ -11,6 +11,7 @@ from multiprocessing.process import BaseProcess
 from types import MethodType
 from typing import Any
 
+from . import _patches
 from ._attachment import Attachment
 from ._context import current, installing, run_with
 from ._parent import for_process
@@ -44,7 +45,7 @@ def _pass_on_to_threads() -> None:
                 attachments = tuple(dataclasses.replace(each, origin=each.origin or each) for each in attachments)
             run = thread.run
             # Sentry unbinds this method, and calls its function with the thread.
-            vars(thread)["run"] = MethodType(lambda _: run_with(attachments, run), thread)
+            _patches.THREAD.install(thread, "run", MethodType(lambda _: run_with(attachments, run), thread))
         start(thread)
 
     @functools.wraps(submit)
@@ -52,8 +53,8 @@ def _pass_on_to_threads() -> None:
         # A thread that the executor starts now will also serve other callers.
         return run_with((), submit, executor, _bound(work), *arguments, **named)
 
-    threading.Thread.start = start_attached  # type: ignore[method-assign,assignment]
-    ThreadPoolExecutor.submit = submit_attached  # type: ignore[method-assign,assignment]
+    _patches.THREAD.install(threading.Thread, "start", start_attached)
+    _patches.THREAD_EXECUTOR.install(ThreadPoolExecutor, "submit", submit_attached)
 
 
 @functools.cache
@@ -68,19 +69,19 @@ def _pass_on_to_processes() -> None:
             # It will also serve other callers. Each task brings its own holds.
             run_with((), start, process)
         else:
-            vars(process)["run"] = for_process(process.run)
+            _patches.PROCESS.install(process, "run", for_process(process.run))
             try:
                 start(process)
             finally:
                 del vars(process)["run"]
 
-    BaseProcess.start = start_attached  # type: ignore[method-assign,assignment]
-    _pass_on_to_tasks(ProcessPoolExecutor)
+    _patches.PROCESS.install(BaseProcess, "start", start_attached)
+    _pass_on_to_tasks(_patches.PROCESS_EXECUTOR, ProcessPoolExecutor)
     for kind in Executor.__subclasses__():
         _follow_loky(kind)
     # A library may import joblib only inside the block.
-    Executor.__init_subclass__ = classmethod(_note_subclass)  # type: ignore[method-assign,assignment]
-    for name in ("apply_async", "_map_async", "imap", "imap_unordered"):
+    _patches.EXECUTOR.install(Executor, "__init_subclass__", classmethod(_note_subclass))
+    for name in _patches.POOL.names.split():
         _pass_on_to_pool(name)
 
 
@@ -91,7 +92,7 @@ def _note_subclass(kind: Any, /, **options: Any) -> None:
 
 def _follow_loky(kind: type) -> None:
     if kind.__module__.endswith(LOKY):
-        _pass_on_to_tasks(kind)
+        _pass_on_to_tasks(_patches.LOKY_EXECUTOR, kind)
 
 
 def _is_worker(process: BaseProcess) -> bool:
@@ -101,14 +102,14 @@ def _is_worker(process: BaseProcess) -> bool:
 
 
 @functools.cache
-def _pass_on_to_tasks(kind: Any) -> None:
+def _pass_on_to_tasks(patch: _patches.Patch, kind: Any) -> None:
     submit = kind.submit
 
     @functools.wraps(submit)
     def submit_attached(executor: object, work: Callable[..., Any], /, *arguments: Any, **named: Any) -> Any:
         return run_with((), submit, executor, for_process(work), *arguments, **named)
 
-    kind.submit = submit_attached
+    patch.install(kind, "submit", submit_attached)
 
 
 def _pass_on_to_pool(name: str) -> None:
@@ -119,15 +120,16 @@ def _pass_on_to_pool(name: str) -> None:
     def call(pool: Pool, /, *arguments: Any, **named: Any) -> Any:
         if not current():
             return original(pool, *arguments, **named)
-        given = signature.bind(pool, *arguments, **named).arguments
+        bound = signature.bind(pool, *arguments, **named)
+        given = bound.arguments
         given["func"] = (_bound if isinstance(pool, ThreadPool) else for_process)(given["func"])
         # The pool's own threads run the callbacks, and read the input of `imap`.
         given |= {key: _bound(given[key]) for key in ("callback", "error_callback") if given.get(key)}
         if name.startswith("imap"):
             given["iterable"] = _items(current(), given["iterable"])
-        return original(**given)
+        return original(*bound.args, **bound.kwargs)
 
-    setattr(Pool, name, call)
+    _patches.POOL.install(Pool, name, call)
 
 
 def _items(attachments: tuple[Attachment, ...], iterable: Iterable[object]) -> Iterator[object]:
@@ -146,4 +148,4 @@ def _pass_on_to_callbacks() -> None:
     def add_attached(future: Future[Any], fn: Callable[..., Any]) -> None:
         add(future, _bound(fn))
 
-    Future.add_done_callback = add_attached  # type: ignore[method-assign,assignment]
+    _patches.FUTURE.install(Future, "add_done_callback", add_attached)

@@ -193,7 +193,7 @@ class Acquisition:
         if request.held:
             request.held._release()
         if not (request.held and request.held._loss):
-            request.when_finished(self.ended.succeed)
+            request.when_finished(functools.partial(self._finish, request.held))
             session.release(request)
             return
         # A release skips the lock-delay, but a write that the loss has interrupted may still be on its way. Usually the hold
@@ -202,6 +202,11 @@ class Acquisition:
         if session.is_active(request):
             delay = (session.nodes.ttl if lease is None else lease) + self.options.get("lock_delay_ms", LOCK_DELAY_MS) / 1000
             self.engine.loop.call_later(delay, session.release, request)
+
+    def _finish(self, held: Held | None, loss: LockLost | None) -> None:
+        if held:
+            held._finish_release(loss)
+        self.ended.succeed(loss)
 
 
 def _process_name() -> str:

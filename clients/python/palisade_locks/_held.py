@@ -1,6 +1,7 @@
 """Defines `Held`, the value of a `with` block. It reads the local lease, which _poller.py extends after each renewal."""
 
 import copy
+import enum
 import functools
 from collections.abc import Callable
 from typing import Any, Self
@@ -17,22 +18,41 @@ from ._uncommitted import Job
 STOP_ADVICE = "Stop the work, then acquire the lock again."
 
 
+class Status(enum.Enum):
+    """The state of a hold. `RELEASED` and `LOST` are final, and every other state can change to `LOST`."""
+
+    HELD = enum.auto()
+    # The block of `once` has ended, and the lock stays until the job's work is committed. Another run returns it to `HELD`.
+    COMMITTING = enum.auto()
+    # The program has released the lock within its local lease, but the cluster hasn't answered yet.
+    RELEASING = enum.auto()
+    RELEASED = enum.auto()
+    LOST = enum.auto()
+
+    @property
+    def is_released(self) -> bool:
+        return self in (Status.RELEASING, Status.RELEASED)
+
+
 class HoldState:
     """The part of a `Held` that changes. The application's `Held` shares it with that of the engine."""
 
     def __init__(self, sequencer: str) -> None:
         self.sequencer = sequencer
         self.mutex = new_mutex()
+        self.status = Status.HELD
+        # Invariant: this is set exactly if the status is `LOST`.
         self.loss: LockLost | None = None
-        self.is_released = False
-        # The program has left the lock's block. The lock may be lost, or stay until the work of a job is committed.
-        self.has_ended = False
         # This is set inside the block of `once`.
         self.job: Job | None = None
         # The time for which `hold_max` allows the lock to be held.
         self.limit: Lease | None = None
         # None of these blocks.
         self.listeners: list[Work] = []
+
+    def lose(self, loss: LockLost) -> None:
+        self.loss = self.loss or loss
+        self.status = Status.LOST
 
 
 def hold_max_loss(name: str, limit: Lease) -> LockLost:
@@ -124,7 +144,7 @@ class Held:
                 remaining = min(remaining, state.limit.remaining(Moment.now()))
                 if not remaining:
                     self._lose(hold_max_loss(self.name, state.limit))
-            return 0.0 if state.loss or state.is_released else remaining
+            return 0.0 if state.loss or state.status.is_released else remaining
 
     def check(self) -> None:
         """Raises `LockLost` unless you hold the lock. It reads the clock, so it is correct right after a freeze."""
@@ -146,6 +166,20 @@ class Held:
     def _loss(self) -> LockLost | None:
         return self._state.loss
 
+    def _status(self) -> Status:
+        status = self._state.status
+        if status is Status.COMMITTING and not self.remaining:
+            # A forked child can't know how its parent's hold continues.
+            return Status.HELD if self._is_inherited else self._state.status
+        return status
+
+    def _move(self, old: Status, new: Status) -> None:
+        """Changes the status, unless the hold has already left `old`."""
+        if not self._is_inherited:
+            with self._state.mutex:
+                if self._state.status is old:
+                    self._state.status = new
+
     def _with_anchor(self, anchor: object) -> Self:
         """Returns a copy for the application."""
         held = self.__copy__()
@@ -164,11 +198,11 @@ class Held:
         state = self._state
         # The listeners belong to the parent, and the thread that had the mutex at the fork is gone.
         if self._is_inherited:
-            state.loss = state.loss or loss
+            state.lose(loss)
             return
         with state.mutex:
-            if not state.is_released:
-                state.loss = state.loss or loss
+            if not state.status.is_released:
+                state.lose(loss)
                 while state.listeners:
                     state.listeners.pop(0)()
 
@@ -176,12 +210,22 @@ class Held:
         """Records that the `with` block has ended. If the local lease ended first, the lock counts as lost, not as released."""
         state = self._state
         with state.mutex:
-            state.has_ended = True
             state.job = None
-            state.is_released = state.is_released or self.remaining > 0
-            # A listener can refer to its client, which would then outlive its last use.
-            if state.is_released:
+            if self.remaining:
+                state.status = Status.RELEASING
+                # A listener can refer to its client, which would then outlive its last use.
                 state.listeners.clear()
+
+    def _finish_release(self, loss: LockLost | None) -> None:
+        """Records the result of the release. The cluster may answer that the hold had already ended."""
+        state = self._state
+        with state.mutex:
+            if state.status is not Status.RELEASING:
+                return
+            if loss:
+                state.lose(loss)
+            else:
+                state.status = Status.RELEASED
 
 
 class Shard(Held):

@@ -7,7 +7,7 @@ from ._acquisition import Acquisition, Sessions
 from ._blocks import Block
 from ._clock import monotonic
 from ._errors import PalisadeError
-from ._held import Held
+from ._held import Held, Status
 from ._log import log
 from ._nodes import CALLER_SECONDS
 from ._outcome import Outcome
@@ -44,6 +44,7 @@ class PendingRuns:
     def __init__(self, block: Block) -> None:
         self.held: Held = block.held
         self.is_finished = False
+        self._is_in_block = True
         self._acquisition: Acquisition = block.acquisition
         self._done_keys = block.done_keys or []
         self._runs: dict[str, list[Uncommitted]] = {}
@@ -59,9 +60,10 @@ class PendingRuns:
     def enter(self) -> bool:
         """Begins a further block. Returns whether the hold is free for it."""
         with self._mutex:
-            if self.is_finished or not self.held._state.has_ended:
+            if self.is_finished or self._is_in_block:
                 return False
-            self.held._state.has_ended = False
+            self._is_in_block = True
+            self.held._move(Status.COMMITTING, Status.HELD)
             return True
 
     def add(self, key: str, awaited: list[Uncommitted]) -> None:
@@ -71,7 +73,8 @@ class PendingRuns:
                 work.on_end = self._advance
 
     def leave(self) -> Outcome[None] | None:
-        self.held._state.has_ended = True
+        self.held._move(Status.HELD, Status.COMMITTING)
+        self._is_in_block = False
         return self._advance()
 
     def _advance(self) -> Outcome[None] | None:
@@ -79,7 +82,7 @@ class PendingRuns:
         with self._mutex:
             self._runs = {key: run for key, run in self._runs.items() if all(work.is_committed is not False for work in run)}
             is_waiting = any(work.is_committed is None for run in self._runs.values() for work in run)
-            if is_waiting or self.is_finished or not self.held._state.has_ended or self._acquisition.engine.is_inherited:
+            if is_waiting or self.is_finished or self._is_in_block or self._acquisition.engine.is_inherited:
                 return None
             self.is_finished = True
         return self._acquisition.engine.submit(self._finish(list(self._runs)))

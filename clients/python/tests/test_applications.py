@@ -18,7 +18,7 @@ from psycopg.rows import scalar_row
 from sqlalchemy import create_engine, text
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
-from support import output_of, run, wait_for_release
+from support import break_lock, output_of, run, wait_for_release
 from test_attach import INSERT, Order, count, fence, write
 
 import palisade_locks
@@ -409,3 +409,12 @@ def test_library_can_wrap_the_run_method_of_a_thread(engine, program, database_u
     with program(code) as process:
         output_of(process)
     assert count(engine) == len(marks(engine)) == 1
+
+
+def test_commit_fails_if_the_release_reports_a_loss(engine, db, cluster, client, name):
+    with pytest.raises(palisade_locks.LockLost), client.lock(name) as held, fence.attach(db, held):
+        db.cursor().execute(INSERT)
+        break_lock(cluster, held)
+    with pytest.raises(palisade_locks.LockLost):
+        db.commit()
+    assert count(engine) == 0

@@ -26,9 +26,9 @@ class Attached(Generic[T]):
         self._stack = contextlib.ExitStack()
 
     def __enter__(self) -> T:
-        self._fence._check_scope(self._held)
-        reach_workers()
         attachment = Attachment(self._fence, self._held, None)
+        attachment.check_scope()
+        reach_workers()
         target: T = self._stack.enter_context(_hooks(self._target, attachment))
         self._stack.callback(setattr, attachment, "is_over", True)
         return target
@@ -39,7 +39,7 @@ class Attached(Generic[T]):
     async def __aenter__(self) -> T:
         if isinstance(self._held, Held) and not self._held.sequencer:
             # The first check would ask the cluster for its ID, and block the event loop.
-            await asyncio.to_thread(self._fence._cluster_of, self._held)
+            await asyncio.to_thread(Attachment(self._fence, self._held, None).cluster)
         return self.__enter__()
 
     async def __aexit__(self, *error: Any) -> None:
@@ -67,8 +67,7 @@ def _hooks(target: Any, attachment: Attachment) -> contextlib.AbstractContextMan
 
 
 def _postgres_hooks(target: Any, attachment: Attachment, packages: set[str]) -> contextlib.AbstractContextManager[Any]:
-    if attachment.fence._KIND != "postgres":
-        raise TypeError(f"a {type(attachment.fence).__name__} cannot check PostgreSQL")
+    attachment.require_store("postgres", "PostgreSQL")
     if "asyncpg" in packages:
         from ._asyncpg import attach_asyncpg
 

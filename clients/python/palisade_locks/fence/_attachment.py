@@ -1,4 +1,7 @@
-"""Defines `Attachment`, which is the hold of one `attach`, and makes its claim."""
+"""Defines `Attachment`, which is the hold of one `attach`, and makes its claim.
+
+The hooks and the gate use a fence only through this class.
+"""
 
 import asyncio
 import contextlib
@@ -10,10 +13,11 @@ from collections.abc import Callable
 from typing import Any
 
 from .._engine import engine
-from .._held import Held
+from .._held import Held, Status
 from .._uncommitted import Job
 from ._errors import FenceError, StaleToken
 from ._fence import Fence
+from ._holds import is_inherited, job_of, notes_of, status_of
 from ._link import Link
 from ._sequencer import Sequencer
 
@@ -54,7 +58,7 @@ class Attachment:
     @functools.cached_property
     def key(self) -> object:
         """Returns a value that is equal for all attachments of one fence and hold."""
-        return (self.fence, id(self.held._claims))
+        return (self.fence, id(notes_of(self.held)))
 
     @functools.cached_property
     def mark(self) -> object:
@@ -66,7 +70,7 @@ class Attachment:
 
     @functools.cached_property
     def _claim(self) -> Claim:
-        claim: Claim = self.held._claims.setdefault((self.database, self.fence._cluster), Claim())
+        claim: Claim = notes_of(self.held).setdefault((self.database, self.fence._cluster), Claim())
         return claim
 
     @property
@@ -75,24 +79,49 @@ class Attachment:
 
     @property
     def job(self) -> Job | None:
-        return self.held._state.job if isinstance(self.held, Held) else None
+        return job_of(self.held)
 
-    def has_ended(self) -> bool:
-        """Returns whether the program has left the block of the lock. A `Sequencer` has only the block of `attach`."""
-        return self.held._state.has_ended if isinstance(self.held, Held) else self.is_over
+    @property
+    def store(self) -> str:
+        return self.fence._KIND
+
+    def require_store(self, store: str | None, target: str) -> None:
+        if store != self.store:
+            raise TypeError(f"a {type(self.fence).__name__} cannot check {target}")
+
+    def cluster(self) -> str:
+        return self.fence._cluster_of(self.held)
+
+    def check_scope(self) -> None:
+        self.fence._check_scope(self.held)
+
+    def step(self, *, writes: bool) -> contextlib.AbstractContextManager[None]:
+        """Wraps a claim or a check, so that its rejection is reported and the hold counts as lost."""
+        return self.fence._store_step(self.held, writes=writes)
+
+    def is_rival_of(self, other: "Attachment") -> bool:
+        """Returns whether `other` is a different hold that this fence covers, and is still in use."""
+        is_different = notes_of(other.held) is not notes_of(self.held)
+        return is_different and self.fence._accepts_lock(other.held) and not other.is_released()
+
+    def is_held(self) -> bool:
+        """Returns whether the program is in the block of a `Held` that isn't known to be lost. This doesn't read the clock."""
+        return isinstance(self.held, Held) and status_of(self.held) is Status.HELD
 
     def is_released(self) -> bool:
         """Returns whether the hold has ended in good order. That includes a run whose record waits for a commit."""
+        status = status_of(self.held)
         if isinstance(self.held, Held):
-            return self.has_ended() and (self.held._state.is_released or self.held.remaining > 0)
-        return self.is_over and not self.held._is_rejected
+            return status is Status.COMMITTING or status.is_released
+        # A `Sequencer` has only the block of `attach`.
+        return self.is_over and status is Status.HELD
 
     def check_hold(self) -> None:
         """Fails if the hold is known to have ended. For what a released hold has left behind, only the database decides."""
         if rejection := self._claim.rejection:
             self._claim.rejection = None
             raise rejection
-        if self.held._is_inherited and isinstance(self.held, Held) and not self.held._loss:
+        if is_inherited(self.held) and status_of(self.held) is not Status.LOST:
             # Only the parent process knows its lease, so the database decides.
             return
         if not (self.is_leftover and self.is_released()):
@@ -104,7 +133,7 @@ class Attachment:
             return
         try:
             with connect() as raw:
-                self._probe(self._link(raw))
+                self._probe(self.new_link(raw))
         except StaleToken as stale:
             self.fence._reject(self.held, stale)
             raise stale from error
@@ -112,7 +141,7 @@ class Attachment:
             # The database may be down, which the first error says better.
             return
 
-    def _link(self, raw: Any) -> Link:
+    def new_link(self, raw: Any) -> Link:
         fence: Any = self.fence
         link: Link = fence._link(raw)
         return link
@@ -120,7 +149,7 @@ class Attachment:
     def _probe(self, link: Link) -> None:
         try:
             link.begin()
-            link.check(self.fence, self.held)
+            link.check(self.cluster(), self.held)
         finally:
             link.abandon()
 
@@ -134,8 +163,8 @@ class Attachment:
         try:
             self.check_hold()
             if not claim.is_done:
-                with self.fence._store_step(self.held, writes=False):
-                    link.claim(self.fence, self.held)
+                with self.step(writes=False):
+                    link.claim(self.cluster(), self.held)
                 claim.is_done = True
         finally:
             claim.mutex.release()
@@ -148,7 +177,7 @@ class Attachment:
         if not link.blocks_claim(self.held):
             try:
                 with (self.connect or link.connect)() as raw:
-                    spare = self._link(raw)
+                    spare = self.new_link(raw)
                     spare.is_spare = True
                     self.claim(spare)
             except Exception as error:
@@ -162,5 +191,5 @@ class Attachment:
 
     def claim_inside(self, link: Link) -> None:
         """Claims in the open transaction. A rollback undoes that, so it counts only until the next check."""
-        with self.fence._store_step(self.held, writes=False):
-            link.claim_inside(self.fence, self.held)
+        with self.step(writes=False):
+            link.claim_inside(self.cluster(), self.held)

@@ -26,8 +26,8 @@ STORES = {"postgresql": "postgres", "mysql": "mysql", "sqlite": "sqlite"}
 
 @contextlib.contextmanager
 def attach_django(target: Any, attachment: Attachment) -> Iterator[Any]:
-    if STORES.get(getattr(target, "vendor", "")) != attachment.fence._KIND:
-        raise TypeError(f"a {type(attachment.fence).__name__} cannot check {getattr(target, 'vendor', type(target).__name__)}")
+    vendor = getattr(target, "vendor", type(target).__name__)
+    attachment.require_store(STORES.get(vendor), vendor)
     # `django.db.connection` is a proxy, but its methods are bound to the real object.
     wrapper = target.get_autocommit.__self__
     attachment.database = ("django", wrapper.alias)
@@ -78,12 +78,11 @@ def _gate_of(wrapper: Any) -> Gate | None:
     gate: Gate | None = state.get("_palisade_gate")
     database = ("django", wrapper.alias)
     if gate is None and (attachments := attachments_of(database)):
-        fence: Any = attachments[0].fence
         find = functools.partial(attachments_of, database)
         if postgres_driver(raw):
-            state.update(_palisade_gate=hook(raw, fence, database, find), _palisade_is_hooked=True)
+            state.update(_palisade_gate=hook(raw, attachments[0], database, find), _palisade_is_hooked=True)
             return None
-        gate = state["_palisade_gate"] = Gate(fence._link(raw), find)
+        gate = state["_palisade_gate"] = Gate(attachments[0].new_link(raw), find)
     return gate if gate and gate.is_active() else None
 
 

@@ -12,6 +12,7 @@ from .._errors import LockLost
 from .._held import Held, Shard
 from .._nodes import Link, Nodes
 from ._errors import RESPONSES, FenceError, StaleToken
+from ._holds import lose, nodes_of
 from ._reporter import Reporter, report_own_rejection
 from ._sequencer import Sequencer, claims_of
 
@@ -89,7 +90,7 @@ class Fence:
             raise
 
     def _reject(self, held: Held | Sequencer, stale: StaleToken) -> None:
-        held._lose(copy.copy(stale))
+        lose(held, copy.copy(stale))
         if self._reporter:
             self._reporter._count_stale(held, stale.lowest_accepted)
         elif isinstance(held, Held):
@@ -100,8 +101,8 @@ class Fence:
         if self._cluster:
             return self._cluster
         cluster = _issuer(held.sequencer, "").removeprefix("palisade:")
-        if not cluster and isinstance(held, Held) and held._nodes:
-            cluster = held._nodes.cluster_id = held._nodes.cluster_id or _ask_for_cluster(held._nodes)
+        if not cluster and (nodes := nodes_of(held)):
+            cluster = nodes.cluster_id = nodes.cluster_id or _ask_for_cluster(nodes)
         if not CLUSTER_ID.fullmatch(cluster):
             raise FenceError("MALFORMED", f"the grant of {held.name} names no cluster", "Give the fence a `cluster`.")
         return cluster
@@ -128,6 +129,11 @@ class Fence:
         if not 0 <= held.slot < capacity:
             detail = f"slot {held.slot} of {held.name} does not exist here, because the capacity is {capacity}"
             raise FenceError("WRONG_SLOT", detail, "Increase the capacity of the fence first.")
+
+    def _settings(self) -> tuple[tuple[str, object], ...]:
+        """Returns the fields of a copy of this fence in another process. They are hashable and picklable, unlike a reporter."""
+        fields = {name: getattr(self, name) for name in ("_cluster", "_capacity", "_shared_writers", "_resource")}
+        return (*fields.items(), ("_locks", frozenset(self._locks)), ("_reporter", None))
 
     def _count(self, error_name: str) -> None:
         if self._reporter:

@@ -34,14 +34,14 @@ def _package_of(kind: type) -> str | None:
     return next(iter(packages & {"psycopg", "psycopg2"}), None)
 
 
-def hook(raw: Any, fence: Any, source: object, find: Find) -> Gate:
+def hook(raw: Any, attachment: Attachment, source: object, find: Find) -> Gate:
     """Returns the gate of a connection. It applies the attachments of all sources, and `find` returns those of this one."""
     raw = unwrapped(raw)
     key = id(raw)
     if key not in gates:
         with installing:
             if key not in gates:
-                _add_gate(raw, fence)
+                _add_gate(raw, attachment)
     _sources[key][source] = find
     return gates[key]
 
@@ -50,9 +50,9 @@ def remove_source(raw: object, source: object) -> None:
     _sources.get(id(unwrapped(raw)), {}).pop(source, None)
 
 
-def _add_gate(raw: Any, fence: Any) -> None:
+def _add_gate(raw: Any, attachment: Attachment) -> None:
     sources: dict[object, Find] = {}
-    gate = Gate(fence._link(raw), functools.partial(_find_all, sources))
+    gate = Gate(attachment.new_link(raw), functools.partial(_find_all, sources))
     gate.link.weaken()
     kind: type = type(raw)
     match postgres_driver(raw):

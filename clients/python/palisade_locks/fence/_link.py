@@ -53,13 +53,13 @@ class Link:
         """Returns whether the program expects this statement to begin a transaction that stays open."""
         raise NotImplementedError
 
-    def claim(self, fence: Any, held: Held | Sequencer) -> None:
+    def claim(self, cluster: str, held: Held | Sequencer) -> None:
         """Claims in a transaction of its own."""
         raise NotImplementedError
 
-    def claim_inside(self, fence: Any, held: Held | Sequencer) -> None:
+    def claim_inside(self, cluster: str, held: Held | Sequencer) -> None:
         """Claims in the open transaction. In SQLite, each check does that."""
-        self.check(fence, held)
+        self.check(cluster, held)
 
     def blocks_claim(self, held: Held | Sequencer) -> bool:
         """Returns whether a claim on another connection would wait for the open transaction."""
@@ -72,7 +72,7 @@ class Link:
         """Opens another connection like this one."""
         raise NotImplementedError
 
-    def check(self, fence: Any, held: Held | Sequencer) -> bool:
+    def check(self, cluster: str, held: Held | Sequencer) -> bool:
         """Checks the token. Returns whether this covers the rest of the transaction."""
         raise NotImplementedError
 

@@ -13,6 +13,7 @@ from typing import Any
 from .._held import Held
 from ._databases import DatabaseFence, _with_cursors
 from ._errors import FenceError
+from ._holds import is_after_release
 from ._link import CONNECT_SECONDS, Link
 from ._sequencer import Sequencer
 from ._store_errors import _contended, _malformed, _no_claim, _no_marks, _no_share, _no_transaction, _stale, _unsafe
@@ -171,15 +172,15 @@ class MysqlLink(Link):
         tls = raw.ctx if raw.ssl else None
         return contextlib.closing(type(raw)(**settings, database=raw.db, ssl=tls, connect_timeout=CONNECT_SECONDS))
 
-    def claim_inside(self, fence: Any, held: Held | Sequencer) -> None:
-        _call_with(self._cursor, "palisade_claim", fence._cluster_of(held), held)
+    def claim_inside(self, cluster: str, held: Held | Sequencer) -> None:
+        _call_with(self._cursor, "palisade_claim", cluster, held)
 
-    def claim(self, fence: Any, held: Held | Sequencer) -> None:
-        self.claim_inside(fence, held)
+    def claim(self, cluster: str, held: Held | Sequencer) -> None:
+        self.claim_inside(cluster, held)
         self.end("commit")
 
-    def check(self, fence: Any, held: Held | Sequencer) -> bool:
-        _call_with(self._cursor, "palisade_share", fence._cluster_of(held), held)
+    def check(self, cluster: str, held: Held | Sequencer) -> bool:
+        _call_with(self._cursor, "palisade_share", cluster, held)
         self._is_open = True
         return True
 
@@ -221,7 +222,7 @@ def _create_trigger(cursor: Any, table: str, event: str, body: str) -> None:
 
 def _call_with(cursor: Any, procedure: str, cluster: str, held: Held | Sequencer) -> None:
     try:
-        if procedure == "palisade_claim" and held._is_after_release:
+        if procedure == "palisade_claim" and is_after_release(held):
             cursor.execute(f"SET @palisade_after_release = {int(held.token)}")
         # Parameters would be slower, because the drivers escape them in Python. The cluster ID has only hex digits.
         cursor.execute(

@@ -15,6 +15,7 @@ from .._nodes import Nodes
 from ._attachment import Attachment
 from ._context import current, has_expired, run_with
 from ._fence import Fence
+from ._holds import is_after_release, nodes_of
 from ._sequencer import Sequencer
 
 
@@ -66,11 +67,9 @@ def for_process(work: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _facts_of(fence: Fence, held: Held | Sequencer) -> Facts:
-    nodes = held._nodes if isinstance(held, Held) else None
-    # The program's own subclass may not be picklable, and a reporter isn't.
+    nodes = nodes_of(held)
+    # The program's own subclass may not be picklable.
     kind = next(kind for kind in type(fence).__mro__ if kind.__module__.startswith(f"{__package__}."))
-    fields = {name: getattr(fence, name) for name in ("_cluster", "_capacity", "_shared_writers", "_resource")}
-    fields |= {"_locks": frozenset(fence._locks), "_reporter": None}
     return Facts(
         name=held.name,
         token=held.token,
@@ -79,10 +78,10 @@ def _facts_of(fence: Fence, held: Held | Sequencer) -> Facts:
         client=held.client,
         sequencer=held.sequencer,
         is_shard=isinstance(held, Shard),
-        is_after_release=held._is_after_release,
+        is_after_release=is_after_release(held),
         context=nodes.context if nodes else None,
         fence_kind=kind,
-        fence_fields=tuple(fields.items()),
+        fence_fields=fence._settings(),
     )
 
 

@@ -26,31 +26,30 @@ def attach_plain(target: Any, attachment: Attachment) -> Iterator[Any]:
     given = target._raw if isinstance(target, FencedConnection) else target
     # A tracer, such as that of OpenTelemetry, puts a proxy around the connection.
     raw = unwrapped(given)
-    fence: Any = attachment.fence
-    if not hasattr(raw, SIGNS[fence._KIND]):
-        raise TypeError(f"a {type(fence).__name__} cannot check a connection of {type(raw).__module__}")
-    attachment.database = fence._link(raw).address()
+    if not hasattr(raw, SIGNS[attachment.store]):
+        raise TypeError(f"a {type(attachment.fence).__name__} cannot check a connection of {type(raw).__module__}")
+    attachment.database = attachment.new_link(raw).address()
     with contextlib.ExitStack() as stack:
-        attachments, gate = _attached.get(id(raw)) or stack.enter_context(_first_block(raw, fence))
+        attachments, gate = _attached.get(id(raw)) or stack.enter_context(_first_block(raw, attachment))
         attachments.append(attachment)
         stack.callback(attachments.remove, attachment)
         # The traceback of an error refers to the connection.
         stack.callback(setattr, attachment, "error", None)
         gate.claim()
-        if fence._KIND == "sqlite":
+        if attachment.store == "sqlite":
             _prepare_sqlite(gate, attachment)
             if len(attachments) == 1:
                 stack.enter_context(guard_sqlite(gate))
-        yield FencedConnection(given, gate) if fence._KIND == "sqlite" else given
+        yield FencedConnection(given, gate) if attachment.store == "sqlite" else given
         # The gate can't send a check before each kind of commit that may follow the block.
         gate.check_writes()
 
 
 @contextlib.contextmanager
-def _first_block(raw: Any, fence: Any) -> Iterator[tuple[list[Attachment], Gate]]:
+def _first_block(raw: Any, attachment: Attachment) -> Iterator[tuple[list[Attachment], Gate]]:
     attachments: list[Attachment] = []
     find = functools.partial(innermost, attachments)
-    gate = Gate(fence._link(raw), find) if fence._KIND == "sqlite" else hook(raw, fence, "plain", find)
+    gate = Gate(attachment.new_link(raw), find) if attachment.store == "sqlite" else hook(raw, attachment, "plain", find)
     if postgres_driver(raw) == "psycopg2":
         from ._psycopg2 import refuse_stored_methods
 
@@ -60,7 +59,7 @@ def _first_block(raw: Any, fence: Any) -> Iterator[tuple[list[Attachment], Gate]
         yield attachments, gate
     finally:
         del _attached[id(raw)]
-        if fence._KIND == "sqlite" or not gate.link.in_transaction():
+        if attachment.store == "sqlite" or not gate.link.in_transaction():
             gate.close()
 
 

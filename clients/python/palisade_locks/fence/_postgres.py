@@ -8,6 +8,7 @@ from typing import Any
 from .._held import Held
 from ._databases import AttachableFence, DatabaseFence, _driver_connection
 from ._fence import is_pattern
+from ._holds import notes_of
 from ._link import Link
 from ._postgres_link import (
     FIND_SCHEMA,
@@ -164,9 +165,9 @@ def _migration_link(db: Any) -> PostgresLink:
 
 async def _prefix(db: Any, held: Held | Sequencer) -> str:
     key = ("schema", address_of(db))
-    if not held._claims.get(key):
-        held._claims[key] = prefix_of(first_value(await _rows(db, FIND_SCHEMA)))
-    return str(held._claims[key])
+    if not notes_of(held).get(key):
+        notes_of(held)[key] = prefix_of(first_value(await _rows(db, FIND_SCHEMA)))
+    return str(notes_of(held)[key])
 
 
 async def _rows(db: Any, sql: str) -> Any:

@@ -10,6 +10,7 @@ from typing import Any
 
 from .._held import Held
 from ._errors import old_snapshot
+from ._holds import is_after_release, notes_of
 from ._link import CONNECT_SECONDS, Link
 from ._patches import unwrapped
 from ._sequencer import Sequencer
@@ -132,13 +133,13 @@ class PostgresLink(Link):
         # Inside `with connection:`, psycopg2 begins a transaction even in autocommit mode, and commits it at the end.
         return not (self.raw.autocommit and getattr(self.driver, "status", None) == PSYCOPG2_HAS_BEGUN)
 
-    def claim(self, fence: Any, held: Held | Sequencer) -> None:
+    def claim(self, cluster: str, held: Held | Sequencer) -> None:
         try:
             with watch_spare(self.address(), self._socket()) if self.is_spare else contextlib.nullcontext():
                 if self.raw.autocommit:
                     self.run("BEGIN")
                 self.run("SET TRANSACTION ISOLATION LEVEL READ COMMITTED, READ WRITE")
-            self.claim_inside(fence, held)
+            self.claim_inside(cluster, held)
             self.end("commit")
         except BaseException:
             self.abandon()
@@ -152,8 +153,8 @@ class PostgresLink(Link):
         if not self.has_failed():
             self.run("SELECT set_config('palisade.released', current_setting('palisade.shared', true), true)")
 
-    def claim_inside(self, fence: Any, held: Held | Sequencer) -> None:
-        self.call("palisade_claim", fence._cluster_of(held), held)
+    def claim_inside(self, cluster: str, held: Held | Sequencer) -> None:
+        self.call("palisade_claim", cluster, held)
 
     def _keeps_snapshot(self) -> bool:
         # Unlike a query, SHOW takes no snapshot.
@@ -171,8 +172,8 @@ class PostgresLink(Link):
         if self._keeps_snapshot():
             raise old_snapshot()
 
-    def check(self, fence: Any, held: Held | Sequencer) -> bool:
-        share = self._prefix(held) + _function_call("palisade_share", fence._cluster_of(held), held)
+    def check(self, cluster: str, held: Held | Sequencer) -> bool:
+        share = self._prefix(held) + _function_call("palisade_share", cluster, held)
         sql = f"SELECT {share} WHERE current_setting('transaction_read_only') = 'off'"
         with _postgres_errors(held):
             if self.is_pipelined():
@@ -215,9 +216,9 @@ class PostgresLink(Link):
         return ("schema", self.address())
 
     def _prefix(self, held: Held | Sequencer) -> str:
-        if not held._claims.get(self._schema_key):
-            held._claims[self._schema_key] = prefix_of(self._value(FIND_SCHEMA))
-        return str(held._claims[self._schema_key])
+        if not notes_of(held).get(self._schema_key):
+            notes_of(held)[self._schema_key] = prefix_of(self._value(FIND_SCHEMA))
+        return str(notes_of(held)[self._schema_key])
 
 
 def address_of(driver: Any) -> object:
@@ -250,7 +251,7 @@ def _function_call(function: str, cluster: str, held: Held | Sequencer) -> str:
 
 def token_argument(function: str, held: Held | Sequencer, token: str) -> str:
     """After a release, a setting gives the transactions of earlier holders more time for their commit."""
-    if function == "palisade_share" or not held._is_after_release:
+    if function == "palisade_share" or not is_after_release(held):
         return token
     return f"set_config('palisade.after_release', {token}::text, true)::bigint"
 

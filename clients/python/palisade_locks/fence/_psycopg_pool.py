@@ -73,6 +73,6 @@ def _add_gate(connection: Any) -> bool:
     if not attachments or hasattr(connection, "_palisade_follows_pool"):
         return False
     pool = weakref.ref(connection._pool)
-    hook(connection, attachments[0].fence, "pool", lambda: attachments_of(pool()))
+    hook(connection, attachments[0], "pool", lambda: attachments_of(pool()))
     connection._palisade_follows_pool = True
     return True

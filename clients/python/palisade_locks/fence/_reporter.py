@@ -13,6 +13,7 @@ from .._http import Document
 from .._log import log
 from .._nodes import Link
 from .._outcome import Outcome
+from ._holds import nodes_of
 from ._sequencer import Sequencer, claims_of
 
 # The cluster accepts at most this many stale holders in one report.
@@ -84,9 +85,9 @@ class Reporter:
 
 def report_own_rejection(held: Held, resource: str, lowest_accepted: int) -> None:
     """Reports through the hold's client. It waits, because the program may end without its exit handlers."""
-    if not held._nodes:
+    if not (nodes := nodes_of(held)):
         return
-    link = Link(held._nodes)
+    link = Link(nodes)
     stale = _describe(held) | {"lowest_accepted": lowest_accepted, "count": 1}
     report = {"resource": resource, "stale": [stale], "unnamed": 0, "others": []}
     done: Outcome[None] = Outcome()

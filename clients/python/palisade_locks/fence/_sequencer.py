@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from .._errors import LockLost
-from .._held import STOP_ADVICE
+from .._held import STOP_ADVICE, Status
 from ._errors import FenceError
 
 
@@ -30,6 +30,9 @@ class Sequencer:
         """Raises a `FenceError` if a fence has already rejected this token."""
         if self._is_rejected:
             raise FenceError("NOT_HOLDING", f"token {self.token} of {self.name} was rejected before", STOP_ADVICE)
+
+    def _status(self) -> Status:
+        return Status.LOST if self._is_rejected else Status.HELD
 
     def _lose(self, _loss: LockLost) -> None:
         """Marks the token as rejected. A fence calls this method on a `Held` or a `Sequencer` whose token is stale."""

@@ -106,8 +106,7 @@ def _engine_of(session: Session) -> Engine:
 
 
 def _prepare(engine: Engine, attachment: Attachment) -> None:
-    if STORES.get(engine.dialect.name) != attachment.fence._KIND:
-        raise TypeError(f"a {type(attachment.fence).__name__} cannot check an engine for {engine.dialect.name}")
+    attachment.require_store(STORES.get(engine.dialect.name), f"an engine for {engine.dialect.name}")
     # Copies of an engine with other options share its dialect.
     attachment.database = engine.dialect
     attachment.connect = functools.partial(_bare_connection, engine)
@@ -227,16 +226,16 @@ def _fence(pooled: Any, dialect: Any, connection: Connection | None) -> None:
         raw._gate.find = find
     # A new engine inspects the server through a connection that the pool hasn't handed out.
     elif raw is not None and (attachments := find()) and hasattr(pooled, "_counter"):
-        pooled._palisade_gate = _add_gate(pooled, attachments[0].fence, find)
+        pooled._palisade_gate = _add_gate(pooled, attachments[0], find)
         if (notes := pooled.record_info) is not None:
             notes["palisade_gate"] = pooled._palisade_gate
 
 
-def _add_gate(pooled: Any, fence: Any, find: Find) -> Gate:
+def _add_gate(pooled: Any, attachment: Attachment, find: Find) -> Gate:
     raw = pooled.dbapi_connection
     if postgres_driver(raw):
-        return hook(raw, fence, "sqlalchemy", find)
-    gate = Gate(fence._link(raw), find)
+        return hook(raw, attachment, "sqlalchemy", find)
+    gate = Gate(attachment.new_link(raw), find)
     pooled.dbapi_connection = FencedConnection(raw, gate)
     _patches.SQLALCHEMY_POOLED.install(pooled, "__class__", _without_driver(pooled.__class__))
     return gate

@@ -170,18 +170,16 @@ class SqliteLink(Link):
         # With `autocommit=False`, a transaction is always open.
         return not self.in_transaction() or getattr(self.driver, "autocommit", None) is False
 
-    def claim(self, fence: Any, held: Held | Sequencer) -> None:
+    def claim(self, cluster: str, held: Held | Sequencer) -> None:
         try:
             self.prepare()
-            self.check(fence, held)
+            self.check(cluster, held)
             self.end("commit")
         except BaseException:
             self.abandon()
             raise
 
-    def check(self, fence: Any, held: Held | Sequencer) -> bool:
-        cluster = fence._cluster_of(held)
-
+    def check(self, cluster: str, held: Held | Sequencer) -> bool:
         def check(cursor: Any) -> None:
             # This takes the write lock. It must come first: SQLite doesn't wait for that lock after a read.
             cursor.execute("UPDATE palisade_marks SET mark = mark WHERE FALSE")

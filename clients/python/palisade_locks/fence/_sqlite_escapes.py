@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from .._held import Held
+from ._holds import observer_of, status_of
 from ._sequencer import Sequencer
 from ._sqlite_in_place import OWN, PRAGMA
 from ._sqlite_transaction import DELETE, DENY, INSERT, OK, SAVEPOINT, TRANSACTION, UPDATE, RollbackWatch
@@ -44,8 +45,7 @@ class EscapeWatch:
         self, cursor: Any, cluster: str, held: Held | Sequencer, rollback: RollbackWatch | None, *, is_checked: bool
     ) -> None:
         self._connection = cursor.connection
-        # A reference to the hold itself would keep a forgotten lock.
-        self._hold = held._with_anchor(None) if isinstance(held, Held) else None
+        self._hold = observer_of(held) if isinstance(held, Held) else None
         self._token = (cluster, held.name, held.slot, held.token)
         self._files = names(cursor, FILES)
         self._rollback = rollback
@@ -85,7 +85,7 @@ class EscapeWatch:
 
     def _is_stale(self) -> bool:
         if self._hold and not self._hold.remaining:
-            return not self._hold._state.is_released
+            return not status_of(self._hold).is_released
         return any(self._has_higher_mark(file) for file in self._files)
 
     def _has_higher_mark(self, file: str) -> bool:

@@ -59,10 +59,9 @@ class Guard:
         self.failure: PalisadeError | None = None
 
     def start(self) -> None:
-        fence = self._attachment.fence
         held = self._attachment.held
         lock = f"CAST(X'{held.name.encode().hex()}' AS text)"
-        check = CHECK.format(cluster=fence._cluster_of(held), lock=lock, slot=int(held.slot), token=int(held.token))
+        check = CHECK.format(cluster=self._attachment.cluster(), lock=lock, slot=int(held.slot), token=int(held.token))
         self.drop_triggers()
         # This fails if the function exists and a query is running. The function serves all blocks.
         with contextlib.suppress(self._connection.OperationalError):

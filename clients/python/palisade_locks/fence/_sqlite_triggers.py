@@ -6,6 +6,7 @@ from importlib.resources import files
 from typing import Any
 
 from .._held import Held
+from ._holds import status_of
 from ._sequencer import Sequencer
 
 EVENTS = ("INSERT", "UPDATE", "DELETE")
@@ -87,7 +88,7 @@ def quoted(name: str) -> str:
 
 def _is_released(hold: str) -> bool:
     held = _holds.get(hold)
-    return held is None or held._state.is_released
+    return held is None or status_of(held).is_released
 
 
 def _create_trigger(cursor: Any, name: str, event: str, check: str) -> None:

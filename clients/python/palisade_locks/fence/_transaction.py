@@ -3,7 +3,6 @@
 import re
 from collections.abc import Callable, Sequence
 
-from .._held import Held
 from .._test_run import PRIVATE_CLUSTER
 from .._uncommitted import Job, Uncommitted
 from ._attachment import Attachment
@@ -50,16 +49,15 @@ class Transaction:
         """Returns whether the caller has the only hold of the open transaction, which is checked and not known to be lost."""
         if len(found) != 1 or len(self.holds) != 1 or found[0].key not in self.checked:
             return False
-        held = found[0].held
         # The check blocks the next claim, so only the commit has to read the clock.
-        return isinstance(held, Held) and not (held._state.loss or held._state.has_ended) and self._link.in_transaction()
+        return found[0].is_held() and self._link.in_transaction()
 
     def _is_done_with(self, attachment: Attachment) -> bool:
         return attachment.key in self._has_locked and attachment.is_released()
 
     def note_release_in_tests(self) -> None:
         """A test often runs in one transaction. That keeps the token of a job, and so would hide later writes without one."""
-        if any(each.fence._cluster_of(each.held).startswith(PRIVATE_CLUSTER) for each in self.holds.values()):
+        if any(each.cluster().startswith(PRIVATE_CLUSTER) for each in self.holds.values()):
             self._link.note_release()
 
     def claim_first(self, due: Sequence[Attachment]) -> None:
@@ -83,14 +81,14 @@ class Transaction:
             attachment.check_hold()
             if attachment.key not in self.checked:
                 self._claim_late(attachment)
-                with attachment.fence._store_step(attachment.held, writes=True):
+                with attachment.step(writes=True):
                     if begin and not self._link.in_transaction():
                         begin()
                     self._check_token(attachment)
 
     def _check_token(self, attachment: Attachment) -> None:
         try:
-            has_locked = self._link.check(attachment.fence, attachment.held)
+            has_locked = self._link.check(attachment.cluster(), attachment.held)
         except FenceError as error:
             if attachment.key in self._late and sqlstate_of(error.__cause__) == NOT_CLAIMED:
                 raise old_snapshot() from error
@@ -166,6 +164,6 @@ class Transaction:
 
 def _refuse_rivals(new: Attachment, kept: Sequence[Attachment]) -> None:
     for other in kept:
-        if other.held._claims is not new.held._claims and new.fence._accepts_lock(other.held) and not other.is_released():
+        if new.is_rival_of(other):
             what = f"a statement under {new.held.name} in a transaction of another hold ({other.held.name})"
             raise refused(what, "Commit or roll back first.")

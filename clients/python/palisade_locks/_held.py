@@ -49,6 +49,8 @@ class HoldState:
         self.limit: Lease | None = None
         # None of these blocks.
         self.listeners: list[Work] = []
+        # These run when the status becomes `RELEASED`, before the program leaves the lock's block.
+        self.release_listeners: list[Work] = []
 
     def lose(self, loss: LockLost) -> None:
         self.loss = self.loss or loss
@@ -194,6 +196,13 @@ class Held:
                     return
         listener()
 
+    def _when_released(self, listener: Work) -> None:
+        with self._state.mutex:
+            if self._state.status is not Status.RELEASED:
+                self._state.release_listeners.append(listener)
+                return
+        listener()
+
     def _lose(self, loss: LockLost) -> None:
         state = self._state
         # The listeners belong to the parent, and the thread that had the mutex at the fork is gone.
@@ -224,8 +233,10 @@ class Held:
                 return
             if loss:
                 state.lose(loss)
-            else:
-                state.status = Status.RELEASED
+                return
+            state.status = Status.RELEASED
+        while state.release_listeners:
+            state.release_listeners.pop()()
 
 
 class Shard(Held):

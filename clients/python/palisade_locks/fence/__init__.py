@@ -4,6 +4,7 @@ The high-water marks are in the same table as those of the Rust adapters. So wri
 """
 
 from ._awaiting import follow_anyio
+from ._context import detached
 from ._errors import FenceError, StaleToken
 from ._fence import Fence
 from ._mysql import MysqlFence
@@ -23,6 +24,7 @@ __all__ = [
     "Sequencer",
     "SqliteFence",
     "StaleToken",
+    "detached",
 ]
 
 follow_anyio()

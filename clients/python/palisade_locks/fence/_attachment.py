@@ -7,6 +7,7 @@ import asyncio
 import contextlib
 import copy
 import dataclasses
+import enum
 import functools
 import threading
 from collections.abc import Callable
@@ -37,6 +38,15 @@ class Claim:
         self.rejection: StaleToken | None = None
 
 
+class Worker(enum.Enum):
+    """The kinds of workers that drop their hold after a clean release."""
+
+    # A task of a pool, a callback of a future, or another process.
+    DISPATCHED = enum.auto()
+    # A daemon thread may be the worker of a pool, which later serves other callers.
+    DAEMON = enum.auto()
+
+
 @dataclasses.dataclass(eq=False)
 class Attachment:
     fence: Fence
@@ -52,7 +62,9 @@ class Attachment:
     adopt: "Callable[[Attachment], None] | None" = None
     # Whether a transaction or session has kept this attachment outside its block.
     is_leftover: bool = False
-    # For the copy that a new thread gets: the attachment of the block.
+    # This is set for the copy that a worker gets.
+    worker: Worker | None = None
+    # For such a copy: the attachment of the block, unless that is in another process.
     origin: "Attachment | None" = None
 
     @functools.cached_property
@@ -114,7 +126,28 @@ class Attachment:
         if isinstance(self.held, Held):
             return status is Status.COMMITTING or status.is_released
         # A `Sequencer` has only the block of `attach`.
-        return self.is_over and status is Status.HELD
+        return (self.is_over or (self.origin or self).is_over) and status is Status.HELD
+
+    def for_worker(self, worker: Worker) -> "Attachment":
+        if self.worker in (worker, Worker.DAEMON):
+            return self
+        return dataclasses.replace(self, worker=worker, origin=self.origin if self.worker else self)
+
+    def _has_outlived_scope(self) -> bool:
+        return self.worker is not None and (self.origin is None or self.origin.is_over)
+
+    def has_expired(self) -> bool:
+        """Returns whether a worker has dropped this hold. After a loss it must not, because it does a stale holder's work."""
+        if not self._has_outlived_scope():
+            return False
+        if isinstance(self.held, Held):
+            return status_of(self.held) is Status.RELEASED
+        # Nobody can confirm the release of a `Sequencer`, but a daemon thread would otherwise keep its token forever.
+        return self.worker is Worker.DAEMON and self.is_released()
+
+    def note_error(self, error: BaseException) -> None:
+        # The error of a worker can reach the end of the scope through a future.
+        self.error = (self.origin or self).error = error
 
     def check_hold(self) -> None:
         """Fails if the hold is known to have ended. For what a released hold has left behind, only the database decides."""
@@ -124,7 +157,7 @@ class Attachment:
         if is_inherited(self.held) and status_of(self.held) is not Status.LOST:
             # Only the parent process knows its lease, so the database decides.
             return
-        if not (self.is_leftover and self.is_released()):
+        if not ((self.is_leftover or self._has_outlived_scope()) and self.is_released()):
             self.fence._check_hold(self.held)
 
     def explain(self, error: Exception, connect: Connect) -> None:

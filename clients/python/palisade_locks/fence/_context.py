@@ -12,15 +12,17 @@ from ._awaiting import enter_for_task, leave_for_task
 T = TypeVar("T")
 
 _current: ContextVar[tuple[Attachment, ...]] = ContextVar("palisade_attachments", default=())
+# The attachments of SQLAlchemy's scoped sessions, with the class that their factory creates.
+scoped_sessions: ContextVar[tuple[tuple[type, Attachment], ...]] = ContextVar("palisade_scoped_sessions", default=())
 # This guards the installation of hooks.
 installing = threading.Lock()
 
 
 def attachments_of(database: object) -> tuple[Attachment, ...]:
     found = _current.get()
-    if len(found) == 1 and found[0].origin is None:
+    if len(found) == 1 and found[0].worker is None:
         return found if found[0].database == database else ()
-    return found and innermost([each for each in found if each.database == database and not has_expired(each)])
+    return found and innermost([each for each in found if each.database == database and not each.has_expired()])
 
 
 def innermost(attachments: Sequence[Attachment]) -> tuple[Attachment, ...]:
@@ -28,20 +30,18 @@ def innermost(attachments: Sequence[Attachment]) -> tuple[Attachment, ...]:
     return tuple({attachment.mark: attachment for attachment in attachments}.values() if len(attachments) > 1 else attachments)
 
 
-def has_expired(attachment: Attachment) -> bool:
-    """A daemon thread that a block has started may be the worker of a pool, which later serves other callers."""
-    origin = attachment.origin
-    # After a loss, it may still be doing the work of the stale holder.
-    return origin is not None and origin.is_over and origin.is_released()
-
-
 @contextlib.contextmanager
 def detached() -> Iterator[None]:
-    """Hides the attachments, for example while a framework sets up a connection."""
+    """Runs a block outside the caller's fenced scopes. The tasks and workers that it starts don't inherit them either.
+
+    An attached session or connection stays fenced, and an open transaction keeps its token.
+    """
     token = _current.set(())
+    sessions_token = scoped_sessions.set(())
     try:
         yield
     finally:
+        scoped_sessions.reset(sessions_token)
         _current.reset(token)
 
 

@@ -211,7 +211,7 @@ class Gate:
                 result = send()
             except BaseException as error:
                 self.forget_check()
-                found[0].error = error
+                found[0].note_error(error)
                 raise
             finally:
                 self.is_busy = False
@@ -322,7 +322,7 @@ class Gate:
 
     def _note_error(self, error: BaseException) -> None:
         for attachment in self._found:
-            attachment.error = error
+            attachment.note_error(error)
 
     def _lone(self, due: Sequence[Attachment], sql: str) -> Iterator[bool]:
         owns = False

@@ -5,6 +5,7 @@ from typing import Any
 from .._errors import LockLost
 from .._held import Held, Status
 from .._nodes import Nodes
+from .._threads import Work
 from .._uncommitted import Job
 from ._sequencer import Sequencer
 
@@ -18,6 +19,11 @@ def status_of(held: Hold) -> Status:
 
 def lose(held: Hold, loss: LockLost) -> None:
     held._lose(loss)
+
+
+def when_released(held: Held, listener: Work) -> None:
+    """Calls `listener` once the release is complete, and never if the hold is lost."""
+    held._when_released(listener)
 
 
 def notes_of(held: Hold) -> dict[object, Any]:

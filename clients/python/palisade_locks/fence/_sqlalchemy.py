@@ -9,7 +9,6 @@ import functools
 import sys
 import weakref
 from collections.abc import Iterator, Sequence
-from contextvars import ContextVar
 from typing import Any
 
 from sqlalchemy import Connection, Engine, event
@@ -21,7 +20,7 @@ from sqlalchemy.util.concurrency import await_only, in_greenlet
 from .._pending import recording_deadline
 from .._uncommitted import Job, Uncommitted
 from . import _patches
-from ._context import attachments_of, detached, extended, in_context, innermost, installing
+from ._context import attachments_of, detached, extended, in_context, innermost, installing, scoped_sessions
 from ._errors import refused
 from ._gate import Attachment, Find, Gate
 from ._in_place import hook, postgres_driver, remove_source
@@ -35,8 +34,6 @@ _own: weakref.WeakKeyDictionary[Session | Connection, list[Attachment]] = weakre
 _of_sessions: weakref.WeakKeyDictionary[Connection, list[Attachment]] = weakref.WeakKeyDictionary()
 # The changes that a session hasn't flushed at the end of a `once` block.
 _unflushed: weakref.WeakKeyDictionary[Session, dict[Job, Uncommitted]] = weakref.WeakKeyDictionary()
-# The attachments of scoped sessions, with the class that their factory creates.
-_scoped: ContextVar[tuple[tuple[type, Attachment], ...]] = ContextVar("palisade_scoped_sessions", default=())
 _hooked: weakref.WeakSet[Any] = weakref.WeakSet()
 
 
@@ -283,7 +280,7 @@ def _attach_session(session: Session, attachment: Attachment) -> Iterator[None]:
 @contextlib.contextmanager
 def _attach_scoped(session: Session, attachment: Attachment) -> Iterator[None]:
     """Also fences the sessions that replace this one, for example after `remove`."""
-    with extended(_scoped, (type(session), attachment)), _attach_session(session, attachment):
+    with extended(scoped_sessions, (type(session), attachment)), _attach_session(session, attachment):
         yield
 
 
@@ -310,7 +307,7 @@ def _add_to_session(session: Session, attachment: Attachment) -> list[Attachment
 
 
 def _begin(session: Session, transaction: object, connection: Connection) -> None:
-    for kind, attachment in _scoped.get():
+    for kind, attachment in scoped_sessions.get():
         if type(session) is kind and attachment.database is connection.dialect and attachment not in _own.get(session, ()):
             _keep_in_session(session, attachment)
     if attachments_of(connection.dialect) and len(_engines_of(session)) == 1:

@@ -1,6 +1,5 @@
 """Passes the attachments of a block on to the threads and processes that do its work."""
 
-import dataclasses
 import functools
 import inspect
 import threading
@@ -12,7 +11,7 @@ from types import MethodType
 from typing import Any
 
 from . import _patches
-from ._attachment import Attachment
+from ._attachment import Attachment, Worker
 from ._context import current, installing, run_with
 from ._parent import for_process
 
@@ -27,9 +26,13 @@ def reach_workers() -> None:
         _pass_on_to_callbacks()
 
 
+def _dispatched() -> tuple[Attachment, ...]:
+    return tuple(each.for_worker(Worker.DISPATCHED) for each in current())
+
+
 def _bound(work: Callable[..., Any]) -> Callable[..., Any]:
     """Returns a function that runs with the caller's attachments in any thread."""
-    return functools.partial(run_with, attachments, work) if (attachments := current()) else work
+    return functools.partial(run_with, attachments, work) if (attachments := _dispatched()) else work
 
 
 @functools.cache
@@ -42,7 +45,7 @@ def _pass_on_to_threads() -> None:
     def start_attached(thread: threading.Thread) -> None:
         if attachments := current():
             if thread.daemon:
-                attachments = tuple(dataclasses.replace(each, origin=each.origin or each) for each in attachments)
+                attachments = tuple(each.for_worker(Worker.DAEMON) for each in attachments)
             run = thread.run
             # Sentry unbinds this method, and calls its function with the thread.
             _patches.THREAD.install(thread, "run", MethodType(lambda _: run_with(attachments, run), thread))
@@ -126,7 +129,7 @@ def _pass_on_to_pool(name: str) -> None:
         # The pool's own threads run the callbacks, and read the input of `imap`.
         given |= {key: _bound(given[key]) for key in ("callback", "error_callback") if given.get(key)}
         if name.startswith("imap"):
-            given["iterable"] = _items(current(), given["iterable"])
+            given["iterable"] = _items(_dispatched(), given["iterable"])
         return original(*bound.args, **bound.kwargs)
 
     _patches.POOL.install(Pool, name, call)

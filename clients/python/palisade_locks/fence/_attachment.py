@@ -20,6 +20,7 @@ from ._errors import FenceError, StaleToken
 from ._fence import Fence
 from ._holds import is_inherited, job_of, notes_of, status_of
 from ._link import Link
+from ._own_transactions import ending_own_transactions
 from ._sequencer import Sequencer
 
 # How often a task looks whether another one has finished the claim. The engine times this, because tests freeze clocks.
@@ -196,7 +197,7 @@ class Attachment:
         try:
             self.check_hold()
             if not claim.is_done:
-                with self.step(writes=False):
+                with self.step(writes=False), ending_own_transactions(self.held, link.server()):
                     link.claim(self.cluster(), self.held)
                 claim.is_done = True
         finally:
@@ -224,5 +225,5 @@ class Attachment:
 
     def claim_inside(self, link: Link) -> None:
         """Claims in the open transaction. A rollback undoes that, so it counts only until the next check."""
-        with self.step(writes=False):
+        with self.step(writes=False), ending_own_transactions(self.held, link.server()):
             link.claim_inside(self.cluster(), self.held)

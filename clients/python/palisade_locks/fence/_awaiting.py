@@ -27,6 +27,7 @@ ENTERING = ("__enter__", "enter_context")
 
 # For each block that the thread has only entered or only left, the change that the awaiting task repeats.
 _changes: ContextVar[dict[object, Callable[[], None]] | None] = ContextVar("palisade_changes", default=None)
+_call: ContextVar[object] = ContextVar("palisade_call", default=None)
 
 
 def follow_anyio() -> None:
@@ -42,6 +43,7 @@ def follow_anyio() -> None:
         outer = _changes.get()
         changes: dict[object, Callable[[], None]] = {}
         _changes.set(changes)
+        _call.set(object())
         try:
             return await original(*arguments, **named)
         finally:
@@ -65,6 +67,11 @@ def leave_for_task(block: object, change: Callable[[], None]) -> None:
     changes = _own_changes()
     if changes is not None and not changes.pop(block, None):
         changes[block] = change
+
+
+def awaited_call() -> object:
+    """Identifies the call that a thread of AnyIO is running, if any. Its next call may belong to another request."""
+    return _call.get()
 
 
 def _own_changes() -> dict[object, Callable[[], None]] | None:

@@ -13,7 +13,9 @@ from typing import Any, TypeVar
 from .._errors import PalisadeError
 from ._attachment import Attachment as Attachment
 from ._errors import FenceError, StaleToken, refused
+from ._holds import Hold
 from ._link import Link, sqlstate_of
+from ._own_transactions import note_use
 from ._patches import unwrapped
 from ._statements import Kind, classify, first_word
 from ._transaction import Transaction
@@ -42,6 +44,8 @@ class Gate:
         self.is_busy = False
         # This runs once, after the current statement.
         self.after_statement: Callable[[], None] | None = None
+        # Who has sent the last statement; see _own_transactions.py.
+        self.last_caller: object = None
         self._mutex = threading.RLock()
         self._transaction = Transaction(link, self._has_changed_tables)
         self._found: tuple[Attachment, ...] = ()
@@ -69,6 +73,23 @@ class Gate:
         """Learns that the transaction has ended without a commit."""
         self._failure = None
         self._transaction.end(is_committed=False)
+
+    def blocks(self, held: Hold, server: object) -> bool:
+        """Returns whether a claim in that database would wait for the open transaction."""
+        link = self.link
+        return self._transaction.blocks(held) and link.raw is not None and link.in_transaction() and link.server() == server
+
+    def end_session(self, held: Hold, server: object, caller: object) -> None:
+        """Ends the session if it still blocks the claim, and nobody else has used it since `caller`."""
+        if not self._mutex.acquire(blocking=False):
+            return
+        try:
+            if self.last_caller == caller and self.blocks(held, server):
+                # MySQL answers with an error.
+                with self._turn(), contextlib.suppress(Exception):
+                    self.link.end_session()
+        finally:
+            self._mutex.release()
 
     def detach(self) -> None:
         self.find = tuple
@@ -102,6 +123,8 @@ class Gate:
         if self._transaction.holds and not link.in_transaction():
             self._transaction.end(is_committed=False)
         link.is_followed = bool(self._found or self._transaction.holds or self._failure)
+        if link.is_followed:
+            note_use(self)
         return link.is_followed
 
     @contextlib.contextmanager
@@ -206,6 +229,7 @@ class Gate:
             if self._failure or not self._transaction.is_ready_for(found) or classify(sql := text(), "postgres") != "work":
                 with self.statement(text):
                     return send()
+            note_use(self)
             self.is_busy = True
             try:
                 result = send()

@@ -102,6 +102,13 @@ class Link:
         """Returns a value that is equal for connections to the same database."""
         return self.raw
 
+    def server(self) -> object:
+        """Works like `address`, but ignores the user and the session's settings."""
+        return self.address()
+
+    def end_session(self) -> None:
+        """Makes the server roll back and close this session. Another thread calls this while the connection is idle."""
+
     def may_claim(self) -> bool:
         return not self.in_transaction()
 

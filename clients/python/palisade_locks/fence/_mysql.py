@@ -148,6 +148,9 @@ class MysqlLink(Link):
         address = tuple(getattr(self.driver, name, None) for name in names)
         return address if address[-1] else self.raw
 
+    def end_session(self) -> None:
+        self.run("KILL CONNECTION connection_id()")
+
     def rolls_back(self, error: Exception) -> bool:
         return error.args[:1] == (DEADLOCK,)
 

@@ -5,6 +5,7 @@ import functools
 import importlib
 import json
 import re
+import socket
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
@@ -99,6 +100,14 @@ class PostgresLink(Link):
 
     def address(self) -> object:
         return address_of(self.driver)
+
+    def server(self) -> object:
+        return address_of(self.driver)[:3]
+
+    def end_session(self) -> None:
+        # Unlike pg_terminate_backend, this needs no permission, and works in a failed transaction.
+        with socket.socket(fileno=socket.dup(self._socket())) as copy:
+            copy.shutdown(socket.SHUT_RDWR)
 
     def connect(self) -> contextlib.AbstractContextManager[Any]:
         info = self.raw.info
@@ -221,7 +230,7 @@ class PostgresLink(Link):
         return str(notes_of(held)[self._schema_key])
 
 
-def address_of(driver: Any) -> object:
+def address_of(driver: Any) -> tuple[object, ...]:
     if hasattr(driver, "is_in_transaction"):
         return (driver._addr, driver._params.database, driver._params.user, str(driver._params.server_settings))
     info = driver.info

@@ -154,6 +154,10 @@ class SqliteLink(Link):
         with _cursor(self.raw) as cursor:
             return _texts(cursor, "PRAGMA database_list")[0][2] or self.raw
 
+    def server(self) -> object:
+        # A claim in SQLite has no grace period, and ends no session.
+        return None
+
     def prepare(self) -> None:
         if not self.in_transaction():
             self.begin()

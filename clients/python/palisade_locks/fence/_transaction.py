@@ -7,6 +7,7 @@ from .._test_run import PRIVATE_CLUSTER
 from .._uncommitted import Job, Uncommitted
 from ._attachment import Attachment
 from ._errors import FenceError, old_snapshot, refused
+from ._holds import Hold
 from ._link import Link, sqlstate_of
 from ._statements import first_word
 
@@ -51,6 +52,11 @@ class Transaction:
             return False
         # The check blocks the next claim, so only the commit has to read the clock.
         return found[0].is_held() and self._link.in_transaction()
+
+    def blocks(self, held: Hold) -> bool:
+        """Returns whether a claim of this hold would wait for the transaction."""
+        locked = [each.held for key, each in list(self.holds.items()) if self._has_locked.get(key)]
+        return any((other.name, other.slot) == (held.name, held.slot) and other.token < held.token for other in locked)
 
     def _is_done_with(self, attachment: Attachment) -> bool:
         return attachment.key in self._has_locked and attachment.is_released()

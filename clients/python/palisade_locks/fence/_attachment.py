@@ -188,9 +188,9 @@ class Attachment:
             link.abandon()
 
     def claim(self, link: Link) -> None:
-        """Claims and commits, unless the link has an open transaction."""
+        """Claims and commits, unless the link has an open transaction or leads to a standby. The claim then stays due."""
         claim = self._claim
-        if claim.is_done or not link.is_free():
+        if claim.is_done or link.in_transaction() or link.postpones_claim() or not link.is_free():
             return
         while not claim.mutex.acquire(blocking=link.driver is link.raw):
             link.raw.run_async(lambda _: engine().submit(asyncio.sleep(CLAIM_WAIT_SECONDS)).wait_async())
@@ -199,7 +199,7 @@ class Attachment:
             if not claim.is_done:
                 with self.step(writes=False), ending_own_transactions(self.held, link.server()):
                     link.claim(self.cluster(), self.held)
-                claim.is_done = True
+                claim.is_done = not link.was_standby
         finally:
             claim.mutex.release()
 
@@ -207,7 +207,12 @@ class Attachment:
         self._claim.rejection = copy.copy(stale)
 
     def claim_beside(self, link: Link) -> None:
-        """Claims for the open transaction of the link, if possible on another connection."""
+        """Claims for the open transaction of the link, if possible on another connection.
+
+        On a standby, the claim stays due. That is safe because the check rejects an unclaimed hold in a transaction that can write.
+        """
+        if link.postpones_claim():
+            return
         if not link.blocks_claim(self.held):
             try:
                 with (self.connect or link.connect)() as raw:
@@ -219,7 +224,7 @@ class Attachment:
                 if isinstance(error, FenceError) and error.name != "CANNOT_DECIDE":
                     raise
                 self.check_hold()
-        if not self.has_claimed:
+        if not self.has_claimed and not link.is_standby():
             link.require_fresh_reads()
             self.claim_inside(link)
 

@@ -83,7 +83,7 @@ def _gate_of(wrapper: Any) -> Gate | None:
             state.update(_palisade_gate=hook(raw, attachments[0], database, find), _palisade_is_hooked=True)
             return None
         gate = state["_palisade_gate"] = Gate(attachments[0].new_link(raw), find)
-    return gate if gate and gate.is_active() else None
+    return gate if gate and (gate.is_active() or gate.link.has_changed_session) else None
 
 
 def _get_connection(wrapper: Any) -> Any:
@@ -109,6 +109,8 @@ def _with_bare_connection(kind: Any, name: str) -> Callable[..., Any]:
             if name == "create_cursor":
                 return method(*arguments, **named)
             if name == "_close" and (gate := vars(wrapper).get("_palisade_gate")):
+                # A backend with a pool keeps the session.
+                gate.restore_session()
                 gate.close()
             with detached():
                 return method(*arguments, **named)

@@ -18,6 +18,7 @@ from ._link import Link, sqlstate_of
 from ._own_transactions import note_use
 from ._patches import unwrapped
 from ._statements import Kind, classify, first_word
+from ._store_errors import _on_replica
 from ._transaction import Transaction
 
 INVALID_TRANSACTION_END = "2D000"
@@ -91,6 +92,19 @@ class Gate:
         finally:
             self._mutex.release()
 
+    def restore_session(self) -> None:
+        """Prepares the connection for code without a lock, unless a fenced transaction is open."""
+        if self.link.has_changed_session:
+            with self._mutex:
+                if not self.is_busy and not (self._transaction.holds and self.link.in_transaction()):
+                    with self._turn():
+                        self._restore_session()
+
+    def _restore_session(self) -> None:
+        # This waits for the next statement or the return to the pool, so that the program can still read its last result.
+        if self.link.has_changed_session:
+            self.link.restore_session()
+
     def detach(self) -> None:
         self.find = tuple
         self.close()
@@ -123,8 +137,6 @@ class Gate:
         if self._transaction.holds and not link.in_transaction():
             self._transaction.end(is_committed=False)
         link.is_followed = bool(self._found or self._transaction.holds or self._failure)
-        if link.is_followed:
-            note_use(self)
         return link.is_followed
 
     @contextlib.contextmanager
@@ -245,10 +257,14 @@ class Gate:
     @contextlib.contextmanager
     def statement(self, text: Callable[[], str]) -> Iterator[bool]:
         """Wraps the execution of a statement. Yields whether the gate commits after the block."""
+        is_nested = self.is_busy
         with self._turn() as applies:
             if not applies:
+                if not is_nested:
+                    self._restore_session()
                 yield False
                 return
+            note_use(self)
             sql = text()
             kind = classify(sql, self.link.STORE)
             if kind == "refused" or (kind == "maintenance" and self.link.STORE == "mysql" and self.link.in_transaction()):
@@ -277,7 +293,7 @@ class Gate:
         try:
             self._transaction.claim_first(due)
         except StaleToken as stale:
-            next(attachment for attachment in due if attachment.held.name == stale.lock).keep_rejection(stale)
+            next(attachment for attachment in due if attachment.mark == (stale.lock, stale.slot)).keep_rejection(stale)
         except PalisadeError:
             return
 
@@ -305,6 +321,9 @@ class Gate:
         elif kind == "savepoint":
             raise refused("a savepoint outside a transaction", "Begin a transaction first.")
         elif kind == "maintenance":
+            # A standby skips the check, and could be promoted before the statement.
+            if link.is_standby():
+                raise _on_replica()
             # This statement can't run in a transaction, so the check gets its own.
             list(self._lone(due, sql))
             yield False

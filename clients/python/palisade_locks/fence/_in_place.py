@@ -18,6 +18,9 @@ from ._proxies import UNCHECKABLE, FencedConnection
 # Each connection of psycopg gets its own replacement for this method.
 OF_INSTANCE = "_exec_command"
 
+# The methods through which the drivers for MySQL send the program's statements.
+SENDING = ("query", "cmd_query", "cmd_query_iter", "cmd_stmt_execute", "begin", "start_transaction")
+
 # This has the same keys as `gates`.
 _sources: dict[int, dict[object, Find]] = {}
 
@@ -101,7 +104,11 @@ def _replace(patch: _patches.Patch, kind: type, name: str) -> None:
     def call(raw: Any, /, *arguments: Any, **named: Any) -> Any:
         gate = gates.get(id(raw))
         # A subclass has hooks of its own.
-        if gate is None or (is_uncheckable and gate.is_busy) or type(raw) is not kind or not gate.is_active():
+        if gate is None or (is_uncheckable and gate.is_busy) or type(raw) is not kind:
+            return original(raw, *arguments, **named)
+        if not gate.is_active():
+            if name in SENDING:
+                gate.restore_session()
             return original(raw, *arguments, **named)
         if name == "_start_query":
             raise refused("this method of a cursor", "Store the cursor instead, or look up its method inside the fenced scope.")

@@ -33,6 +33,10 @@ class Link:
         self.is_followed = False
         # Whether the fence has opened this connection for one claim.
         self.is_spare = False
+        # Whether the server was a standby or a replica at the last look. It may have been promoted since.
+        self.was_standby = False
+        # Whether a claim or a check may have changed a setting of the session.
+        self.has_changed_session = False
 
     @property
     def raw(self) -> Any:
@@ -54,12 +58,23 @@ class Link:
         raise NotImplementedError
 
     def claim(self, cluster: str, held: Held | Sequencer) -> None:
-        """Claims in a transaction of its own."""
+        """Claims in a transaction of its own. On a standby, this sets `was_standby` instead."""
         raise NotImplementedError
 
     def claim_inside(self, cluster: str, held: Held | Sequencer) -> None:
         """Claims in the open transaction. In SQLite, each check does that."""
         self.check(cluster, held)
+
+    def is_standby(self) -> bool:
+        """Asks the server whether it is a standby or a replica, and updates `was_standby`."""
+        return False
+
+    def postpones_claim(self) -> bool:
+        """Works like `is_standby`, but only asks if a claim couldn't find that out without harm."""
+        return False
+
+    def restore_session(self) -> None:
+        """Undoes the settings that claims and checks have changed. No fenced transaction may be open."""
 
     def blocks_claim(self, held: Held | Sequencer) -> bool:
         """Returns whether a claim on another connection would wait for the open transaction."""

@@ -15,8 +15,9 @@ from ._databases import DatabaseFence, _with_cursors
 from ._errors import FenceError
 from ._holds import is_after_release
 from ._link import CONNECT_SECONDS, Link
+from ._patches import unwrapped
 from ._sequencer import Sequencer
-from ._store_errors import _contended, _malformed, _no_claim, _no_marks, _no_share, _no_transaction, _stale, _unsafe
+from ._store_errors import _contended, _malformed, _no_claim, _no_marks, _no_share, _no_transaction, _on_replica, _stale, _unsafe
 
 # The number of the warning in mysql.sql.
 MISSING_TRIGGERS = 30100
@@ -26,6 +27,14 @@ DEADLOCK = 1213
 TRANSACTION_IS_OPEN = 1568
 # The bit of the server's status.
 IN_TRANSACTION = 1
+IS_READ_ONLY_TRANSACTION = 1792
+# mysql.sql sets this timeout to limit frozen writers. On MySQL and with older SQL, this statement changes nothing.
+RESTORE_TIMEOUT = """SET /*M! SESSION idle_write_transaction_timeout = CAST(
+    IF(@palisade_set_timeout AND @@idle_write_transaction_timeout = 30, 0, @@idle_write_transaction_timeout) AS UNSIGNED), */
+    @palisade_set_timeout = NULL"""
+
+# The connections whose server accepted writes at the last look. Their checks don't spend a round trip on asking again.
+_to_primaries: weakref.WeakSet[Any] = weakref.WeakSet()
 
 
 class MysqlFence(DatabaseFence):
@@ -148,6 +157,11 @@ class MysqlLink(Link):
         address = tuple(getattr(self.driver, name, None) for name in names)
         return address if address[-1] else self.raw
 
+    def server(self) -> object:
+        # Unlike `address`, this must send nothing, and `database` of Connector/Python is a query.
+        names = ("host", "port", "unix_socket", "db", "server_host", "server_port", "_database")
+        return tuple(getattr(self.driver, name, None) for name in names)
+
     def end_session(self) -> None:
         self.run("KILL CONNECTION connection_id()")
 
@@ -175,17 +189,60 @@ class MysqlLink(Link):
         tls = raw.ctx if raw.ssl else None
         return contextlib.closing(type(raw)(**settings, database=raw.db, ssl=tls, connect_timeout=CONNECT_SECONDS))
 
+    def is_standby(self) -> bool:
+        self.was_standby = bool(self._read("SELECT 1 FROM DUAL WHERE CAST(@@global.read_only AS char) NOT IN ('0', 'OFF')"))
+        (_to_primaries.discard if self.was_standby else _to_primaries.add)(unwrapped(self.driver))
+        return self.was_standby
+
+    def postpones_claim(self) -> bool:
+        # If the procedure's owner may ignore `read_only`, a claim would write to the replica.
+        return self.is_standby()
+
+    def _is_read_only(self) -> bool:
+        """Returns whether the transaction is READ ONLY, which no variable shows."""
+        try:
+            self._read("SELECT 1 FROM palisade_marks WHERE FALSE FOR UPDATE")
+        except Exception as error:
+            if error.args[:1] == (IS_READ_ONLY_TRANSACTION,):
+                # Without autocommit, a transaction starts at its first table. Until then, SET TRANSACTION could make it writable.
+                self._read("SELECT min(mark) FROM palisade_marks WHERE FALSE")
+                return True
+        return False
+
+    def _read(self, sql: str) -> Any:
+        self._cursor.execute(sql)
+        return self._cursor.fetchall()
+
+    def restore_session(self) -> None:
+        # The program's own statement reports a broken connection.
+        with contextlib.suppress(Exception):
+            self.run(RESTORE_TIMEOUT)
+            self.has_changed_session = False
+
+    def _call(self, procedure: str, cluster: str, held: Held | Sequencer) -> None:
+        self.has_changed_session = True
+        try:
+            _call_with(self._cursor, procedure, cluster, held)
+        except FenceError:
+            _to_primaries.discard(unwrapped(self.driver))
+            raise
+
     def claim_inside(self, cluster: str, held: Held | Sequencer) -> None:
-        _call_with(self._cursor, "palisade_claim", cluster, held)
+        self._call("palisade_claim", cluster, held)
 
     def claim(self, cluster: str, held: Held | Sequencer) -> None:
         self.claim_inside(cluster, held)
         self.end("commit")
 
     def check(self, cluster: str, held: Held | Sequencer) -> bool:
-        _call_with(self._cursor, "palisade_share", cluster, held)
+        is_on_replica = unwrapped(self.driver) not in _to_primaries and self.is_standby()
+        if not is_on_replica:
+            self._call("palisade_share", cluster, held)
+        elif not self._is_read_only():
+            # `read_only` can be switched off in the middle of the transaction.
+            raise _on_replica()
         self._is_open = True
-        return True
+        return not is_on_replica
 
 
 def _set_trigger(cursor: Any, table: str, event: str, cluster: str, lock: str) -> None:
@@ -257,6 +314,8 @@ def _rejection(error: Exception, held: Held | Sequencer) -> FenceError | None:
             return _no_claim(held)
         case (1305, str(message), *_) if "palisade_share" in message:
             return _no_share()
+        case (1290 | 1836, str(message), *_) if "read-only" in message:
+            return _on_replica()
         case (1146 | 1305, *_):  # The table or the procedure is missing.
             return _no_marks()
         case (1020 | 1205 | 1213, *_):  # These are a change since the snapshot, a lock timeout and a deadlock.

@@ -1,7 +1,7 @@
 """Keeps a claim from waiting for a transaction that only the claiming thread could finish.
 
-After a release, a claim gives open transactions 30 s to commit. The database can't tell which of them belong to the caller, and a claim
-without that grace period would end them all. So the claim asks for it as usual, and the caller ends its own sessions.
+After a release, a claim gives open transactions 30 s to commit. The database can't tell which of them belong to the caller, and
+a claim without that grace period would end them all. So the claim asks for it as usual, and the caller ends its own sessions.
 """
 
 import asyncio

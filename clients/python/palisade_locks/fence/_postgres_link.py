@@ -12,7 +12,7 @@ from typing import Any
 from .._held import Held
 from ._errors import old_snapshot
 from ._holds import is_after_release, notes_of
-from ._link import CONNECT_SECONDS, Link
+from ._link import CONNECT_SECONDS, Link, sqlstate_of
 from ._patches import unwrapped
 from ._sequencer import Sequencer
 from ._spare import watch_spare
@@ -22,6 +22,7 @@ POSTGRES_IS_BUSY = 1
 POSTGRES_IN_TRANSACTION = 2
 POSTGRES_IN_FAILED_TRANSACTION = 3
 PSYCOPG2_HAS_BEGUN = 2
+NOT_DURING_RECOVERY = "0A000"
 PLAIN_TEXT = re.compile(r"[\w./-]+", re.ASCII)
 HAS_WRITTEN = "SELECT 1 WHERE pg_current_xact_id_if_assigned() IS NOT NULL"
 WRITE_LOCKS = """SELECT FROM pg_catalog.pg_locks LEFT JOIN pg_catalog.pg_class AS c ON c.oid = relation
@@ -142,17 +143,41 @@ class PostgresLink(Link):
         # Inside `with connection:`, psycopg2 begins a transaction even in autocommit mode, and commits it at the end.
         return not (self.raw.autocommit and getattr(self.driver, "status", None) == PSYCOPG2_HAS_BEGUN)
 
+    def is_standby(self) -> bool:
+        was_open = self.in_transaction()
+        self.was_standby = self.run("SELECT 1 WHERE pg_catalog.pg_is_in_recovery()") == 1
+        if not was_open and self.in_transaction():
+            self.end("rollback")
+        return self.was_standby
+
+    def postpones_claim(self) -> bool:
+        # On a primary, the question would cost a round trip, and take the transaction's snapshot before the claim.
+        return self.was_standby and self.is_standby()
+
     def claim(self, cluster: str, held: Held | Sequencer) -> None:
         try:
             with watch_spare(self.address(), self._socket()) if self.is_spare else contextlib.nullcontext():
-                if self.raw.autocommit:
-                    self.run("BEGIN")
-                self.run("SET TRANSACTION ISOLATION LEVEL READ COMMITTED, READ WRITE")
+                self.was_standby = not self._begin_writable()
+            if self.was_standby:
+                self.end("rollback")
+                return
             self.claim_inside(cluster, held)
             self.end("commit")
         except BaseException:
             self.abandon()
             raise
+
+    def _begin_writable(self) -> bool:
+        """Returns false on a standby. This overrides `default_transaction_read_only` on a primary."""
+        if self.raw.autocommit:
+            self.run("BEGIN")
+        try:
+            self.run("SET TRANSACTION ISOLATION LEVEL READ COMMITTED, READ WRITE")
+        except Exception as error:
+            if sqlstate_of(error) != NOT_DURING_RECOVERY:
+                raise
+            return False
+        return True
 
     def _socket(self) -> int:
         driver = self.driver

@@ -201,6 +201,9 @@ def _has_gate(pooled: Any) -> bool:
 def _check_in(raw: object, record: Any) -> None:
     if gate := record.record_info.pop("palisade_gate", None):
         remove_source(raw, "sqlalchemy")
+        # An invalidated connection is already closed.
+        if raw is not None:
+            gate.restore_session()
         gate.close()
 
 

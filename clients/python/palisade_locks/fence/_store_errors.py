@@ -34,6 +34,11 @@ def _unsafe(message: str) -> FenceError:
     return FenceError("CANNOT_DECIDE", message.removeprefix("palisade: "), "Change this setting or table.")
 
 
+def _on_replica() -> FenceError:
+    detail = "the server is a read-only replica or standby, where the fence cannot check a statement that might write"
+    return FenceError("CANNOT_DECIDE", detail, "Connect to the primary, or read in a READ ONLY transaction.")
+
+
 def _malformed(message: str) -> FenceError:
     return FenceError("MALFORMED", message.removeprefix("palisade: "), "Pass the grant as you got it from the cluster.")
 

@@ -73,7 +73,8 @@ class Transaction:
                 attachment.claim(self._link)
 
     def _claim_late(self, attachment: Attachment) -> None:
-        if attachment.has_claimed:
+        # Without a transaction, `claim_first` has just found the standby.
+        if attachment.has_claimed or (self._link.was_standby and not self._link.in_transaction()):
             return
         # A claim on another connection would end this session.
         if any(has_locked and self.holds[key].mark == attachment.mark for key, has_locked in self._has_locked.items()):

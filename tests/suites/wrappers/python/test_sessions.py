@@ -8,12 +8,15 @@ import os
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import asyncpg
+import databases
 import greenlet
 import psycopg
 import pymysql
 import pytest
 from actors import built
-from cluster import REPOSITORY
+from cluster import REPOSITORY, free_port
+from sqlalchemy.ext.asyncio import create_async_engine
 from stores import Mysql, Postgres
 
 GRACE_SECONDS = 30
@@ -114,3 +117,104 @@ def test_other_work_of_the_same_thread_keeps_its_grace(shop, owner):
         commit.result()
     later.commit()
     assert shop.store.ids() == [1, 2]
+
+
+@only_mariadb
+@pytest.mark.parametrize("driver", ["pymysql", "mysql.connector"])
+def test_plain_connection_gets_its_timeout_back(shop, driver):
+    db = importlib.import_module(driver).connect(**shop.address, database=shop.store.address["database"], autocommit=True)
+    shop.store.sql("CREATE TABLE numbered (id int AUTO_INCREMENT PRIMARY KEY)")
+    with contextlib.closing(db):
+        with shop.scope(db):
+            value(db, "INSERT INTO numbered VALUES (NULL)")
+            assert value(db, TIMEOUT) == 30
+            value(db, "INSERT INTO numbered VALUES (NULL)")
+        assert driver != "pymysql" or db.affected_rows() == 1
+        assert (value(db, TIMEOUT), value(db, "SELECT last_insert_id()")) == (0, 2)
+
+
+IN_DJANGO = f"""
+import sys, django, pymysql, palisade_locks
+from django.conf import settings
+from django.db import connection, transaction
+from palisade_locks.fence import MysqlFence
+pymysql.install_as_MySQLdb()
+address = dict(HOST="127.0.0.1", PORT=sys.argv[1], USER="root", NAME=sys.argv[2])
+settings.configure(DATABASES=dict(default=dict(ENGINE="django.db.backends.mysql", **address)))
+django.setup()
+def show():
+    with connection.cursor() as cursor:
+        cursor.execute({TIMEOUT!r})
+        print(*cursor.fetchone())
+with transaction.atomic():
+    with palisade_locks.connect().lock("django") as held, MysqlFence("django").attach(connection, held):
+        show()
+    show()
+show()
+"""
+
+
+@only_mariadb
+def test_django_gets_its_timeout_back(shop, run):
+    assert run("-c", IN_DJANGO, str(shop.address["port"]), shop.store.address["database"]).split() == ["30", "30", "0"]
+
+
+@only_mariadb
+def test_async_engine_gets_its_timeout_back(shop):
+    async def main():
+        engine = create_async_engine("mysql+aiomysql://", connect_args=shop.address | {"db": shop.store.address["database"]})
+        timeouts = []
+        for scope in (shop.scope(engine), contextlib.nullcontext()):
+            with scope:
+                async with engine.begin() as db:
+                    timeouts.append((await db.exec_driver_sql(TIMEOUT)).scalar())
+        await engine.dispose()
+        return timeouts
+
+    assert asyncio.run(main()) == [30, 0]
+
+
+@pytest.mark.parametrize("has_claimed", [False, True])
+@pytest.mark.parametrize("begin", ["START TRANSACTION READ ONLY", "SET TRANSACTION READ ONLY"])
+def test_mysql_replica_serves_only_read_only_transactions(shop, begin, has_claimed):
+    with shop.client.lock(shop.name) as held:
+        if has_claimed:
+            with shop.fence.attach(primary := shop.connect(autocommit=True), held):
+                value(primary, "SELECT 1")
+        shop.store.sql("SET GLOBAL read_only = ON")
+        shop.stack.callback(shop.store.sql, "SET GLOBAL read_only = OFF")
+        with shop.fence.attach(db := shop.connect(), held):
+            value(db, begin)
+            assert [value(db, "SELECT count(*) FROM orders") for _ in range(2)] == [0, 0]
+            db.commit()
+            with pytest.raises(shop.fences.FenceError, match="replica"):
+                value(db, "SELECT count(*) FROM orders")
+            db.rollback()
+            assert shop.store.marks() == [held.token] * has_claimed
+            shop.store.sql("SET GLOBAL read_only = OFF")
+            value(db, insert(1))
+            db.commit()
+    assert (shop.store.marks(), shop.store.ids()) == ([held.token], [1])
+
+
+@pytest.mark.parametrize("shop", ["postgres"], indirect=True)
+def test_claim_stays_due_until_the_standby_is_promoted(shop, server):
+    async def read_with_asyncpg():
+        db = await asyncpg.connect(**shop.address | {"port": port}, database=shop.store.address["database"])
+        async with shop.fence.attach(db, held):
+            assert [await db.fetchval("SELECT 1") for _ in range(2)] == [1, 1]
+        await db.close()
+
+    with databases.postgres_standby(*server, port := free_port()), shop.client.lock(shop.name) as held:
+        asyncio.run(read_with_asyncpg())
+        db, admin = shop.connect(port=port), shop.connect(port=port, autocommit=True)
+        value(db, "SELECT 1")
+        with shop.fence.attach(admin, held), pytest.raises(shop.fences.FenceError, match="standby"):
+            value(admin, "VACUUM orders")
+        with shop.fence.attach(db, held):
+            assert value(db, "SELECT count(*) FROM orders") == 0
+            db.commit()
+            assert value(db, "SELECT count(*) FROM palisade_marks") == 0
+            db.commit()
+            assert value(admin, "SELECT pg_promote()")
+            assert value(db, "SELECT mark FROM palisade_marks") == held.token

@@ -133,3 +133,17 @@ def test_attached_session_stays_fenced_in_detached_code(engine, old, overtake):
     with pytest.raises(StaleToken), fence.attach(registry, old), palisade_locks.fence.detached():
         registry.execute(sqlalchemy.text(INSERT))
     registry.remove()
+
+
+def test_lost_hold_still_counts_in_a_scope_of_its_worker(engine, cluster, client, name, tmp_path):
+    def work():
+        wait_until((tmp_path / "go").exists, "the dispatcher is done")
+        with client.lock(f"{name}/inner") as inner, fence.attach(engine, inner):
+            write(engine)
+
+    with ThreadPoolExecutor(1) as threads:
+        with pytest.raises(palisade_locks.LockLost), client.lock(name) as held, fence.attach(engine, held):
+            result = threads.submit(work)
+            break_lock(cluster, held)
+        (tmp_path / "go").touch()
+    assert isinstance(result.exception(), palisade_locks.LockLost)

@@ -146,6 +146,11 @@ class Attachment:
         # Nobody can confirm the release of a `Sequencer`, but a daemon thread would otherwise keep its token forever.
         return self.worker is Worker.DAEMON and self.is_released()
 
+    def yields_to_new_scope(self) -> bool:
+        """Returns whether a task or worker that has outlived this scope drops the hold when it attaches another one."""
+        # A daemon thread may be serving another caller by now. Any other code is still doing the work of a lost hold.
+        return (self.origin or self).is_over and (self.worker is Worker.DAEMON or status_of(self.held) is not Status.LOST)
+
     def note_error(self, error: BaseException) -> None:
         # The error of a worker can reach the end of the scope through a future.
         self.error = (self.origin or self).error = error

@@ -47,9 +47,8 @@ def detached() -> Iterator[None]:
 
 @contextlib.contextmanager
 def in_context(attachment: Attachment) -> Iterator[None]:
-    # A task that outlives its block stays fenced, until it attaches another hold.
     def is_replaced(other: Attachment) -> bool:
-        return (other.origin or other).is_over and other.database == attachment.database
+        return other.database == attachment.database and other.yields_to_new_scope()
 
     with extended(_current, attachment, is_replaced):
         yield

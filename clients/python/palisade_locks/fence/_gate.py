@@ -105,10 +105,6 @@ class Gate:
         if self.link.has_changed_session:
             self.link.restore_session()
 
-    def detach(self) -> None:
-        self.find = tuple
-        self.close()
-
     @contextlib.contextmanager
     def _turn(self) -> Iterator[bool]:
         """Yields whether the rules apply."""

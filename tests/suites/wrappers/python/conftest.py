@@ -33,9 +33,11 @@ def run(postgres, cluster, error_file):
         packages = os.pathsep.join(map(str, [CLIENT, built("python") / "packages", HERE / "programs", error_check.DIRECTORY]))
         own = {"PYTHONPATH": packages, "PALISADE_BIN": str(PROGRAM), error_log.VARIABLE: str(error_file)}
 
-        def run(*arguments, launcher=()):
+        def run(*arguments, launcher=(), more_packages=None):
             command = [*launcher, sys.executable, *arguments]
             environment = cluster.environment | store.variables | own
+            if more_packages:
+                environment["PYTHONPATH"] += f"{os.pathsep}{more_packages}"
             done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=300, check=False)
             assert done.returncode == 0, done.stdout + done.stderr
             return done.stdout + done.stderr

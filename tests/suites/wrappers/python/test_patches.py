@@ -2,10 +2,13 @@
 
 import contextlib
 import os
+import shutil
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
-from cluster import REPOSITORY
+from cluster import REPOSITORY, TARGET
 from stores import Mysql, Postgres, Sqlite
 
 PROGRAMS = Path(__file__).with_name("programs")
@@ -25,17 +28,30 @@ SEEN = {
 ISOLATED = ["unshare", "--net", *(["--map-root-user"] if os.geteuid() else [])]
 
 
+@pytest.fixture(scope="module")
+def agents():
+    """Returns the directory with the agents' packages."""
+    requirements = Path(__file__).with_name("requirements-agents.txt")
+    packages = TARGET.resolve() / "tmp/pip/agents"
+    installed = packages / "installed"
+    if not installed.exists() or installed.read_text() != requirements.read_text():
+        shutil.rmtree(packages, ignore_errors=True)
+        options = ["--quiet", "--disable-pip-version-check", "--no-compile", "--no-deps", "--target", packages]
+        subprocess.run([sys.executable, "-m", "pip", "install", *options, "-r", requirements], check=True)
+        shutil.copy(requirements, installed)
+    return packages
+
+
 @pytest.fixture
-def run_isolated(run, server, mysql, tmp_path):
+def run_isolated(run, agents, server, mysql, tmp_path):
     """Returns a function that runs a program with all three databases, and checks that no stale write has reached them."""
     with contextlib.ExitStack() as stack:
         stores = [stack.enter_context(contextlib.closing(each)) for each in (Postgres(server[1]), Mysql(mysql), Sqlite(tmp_path))]
         postgres, mariadb, sqlite = (store.address["database"] for store in stores)
         (socket,) = stores[1].sql("SELECT @@socket")
         variables = [f"PGHOST={server[0]}", f"PGDATABASE={postgres}", f"MYSQL_SOCKET={socket}", f"MYSQL_DATABASE={mariadb}"]
-        yield lambda name, *arguments: run(
-            PROGRAMS / name, *arguments, launcher=[*ISOLATED, "env", *variables, f"SQLITE_FILE={sqlite}"]
-        )
+        launcher = [*ISOLATED, "env", *variables, f"SQLITE_FILE={sqlite}"]
+        yield lambda name, *arguments: run(PROGRAMS / name, *arguments, launcher=launcher, more_packages=agents)
         for store in stores:
             assert store.ids() and 0 not in store.ids()
 

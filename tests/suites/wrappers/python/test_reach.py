@@ -31,5 +31,6 @@ def test_modules_of_the_fence_import_each_other_in_no_circle():
     imports = {}
     for path in (CLIENT / "palisade_locks/fence").glob("*.py"):
         nodes = ast.walk(ast.parse(path.read_text()))
-        imports[path.stem] = {node.module for node in nodes if isinstance(node, ast.ImportFrom) and node.level == 1}
+        local = [node for node in nodes if isinstance(node, ast.ImportFrom) and node.level == 1]
+        imports[path.stem] = {node.module or alias.name for node in local for alias in node.names}
     assert set(graphlib.TopologicalSorter(imports).static_order()) == set(imports)

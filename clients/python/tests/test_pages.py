@@ -138,6 +138,7 @@ def test_functions_of_the_page_are_those_of_the_services():
 
 
 # With slow writes, newer holders wait so long that they end the sessions of earlier ones.
+@pytest.mark.logs("terminating connection due to administrator command")
 @pytest.mark.parametrize(("framework", "write_seconds"), [*((name, 0) for name in SERVERS), ("flask", 0.15)])
 def test_service_passes_palisade_conform(cluster, postgres, database_url, tmp_path, monkeypatch, framework, write_seconds):
     monkeypatch.setenv("DATABASE_URL", database_url)

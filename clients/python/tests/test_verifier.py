@@ -85,6 +85,7 @@ def test_keys_are_fetched_again_only_after_the_pause(verifier, client, name, mon
         verifier.verify(retired)
 
 
+@pytest.mark.logs("CANNOT_DECIDE: an internal path")
 def test_async_view_responds_with_problem_documents(verifier, client, name):
     app, text = flask.Flask(__name__), ended_hold(client, name).sequencer
 

@@ -29,4 +29,5 @@ def python_logs_no_unexpected_error(request, error_file, monkeypatch):
     monkeypatch.setenv(error_log.VARIABLE, str(error_file))
     yield
     patterns = [marker.args[0] for marker in request.node.iter_markers("logs")]
-    assert [line for line in error_file.read_text().splitlines() if not any(re.search(each, line) for each in patterns)] == []
+    unexpected = [line for line in error_file.read_text().splitlines() if not any(re.search(each, line) for each in patterns)]
+    assert not unexpected, "\n".join(unexpected)

@@ -72,7 +72,11 @@ def _bare_connection(engine: Engine) -> Iterator[Any]:
     pool = engine.pool.recreate()
     try:
         with detached(), contextlib.closing(pool.connect()) as pooled:
-            yield pooled.dbapi_connection
+            try:
+                yield pooled.dbapi_connection
+            finally:
+                # The pool would otherwise reset the connection, and log an error if the fence has broken it to end a wait.
+                pooled.invalidate()
     finally:
         pool.dispose()
 

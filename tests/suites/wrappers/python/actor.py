@@ -8,7 +8,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import ways
-from sqlalchemy import URL, create_engine
+from sqlalchemy import URL, create_engine, event
 
 import palisade_locks
 from palisade_locks.fence import FenceError, MysqlFence, PostgresFence, SqliteFence, StaleToken
@@ -50,6 +50,9 @@ class Actor:
         url = URL.create(DRIVERS[store], user or None, None, host or None, port or None, database)
         self.engine = create_engine(url, pool_size=size, max_overflow=0, connect_args=OPTIONS[store])
         self.plain_engine = create_engine(url, pool_size=size, max_overflow=0, connect_args=OPTIONS[store])
+        if scoped and store == "sqlite":
+            # A scope can begin after a transaction's first write, when the fence can no longer raise this setting.
+            event.listen(self.engine, "connect", lambda db, _: db.execute("PRAGMA synchronous = EXTRA"))
 
     def do_lock(self, hold, name):
         self.blocks[hold] = contextlib.ExitStack()

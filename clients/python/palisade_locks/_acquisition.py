@@ -193,7 +193,7 @@ class Acquisition:
         if request.held:
             request.held._release()
         if not (request.held and request.held._loss):
-            request.when_finished(functools.partial(self._finish, request.held))
+            request.when_finished(functools.partial(self._finish, request))
             session.release(request)
             return
         # A release skips the lock-delay, but a write that the loss has interrupted may still be on its way. Usually the hold
@@ -203,9 +203,9 @@ class Acquisition:
             delay = (session.nodes.ttl if lease is None else lease) + self.options.get("lock_delay_ms", LOCK_DELAY_MS) / 1000
             self.engine.loop.call_later(delay, session.release, request)
 
-    def _finish(self, held: Held | None, loss: LockLost | None) -> None:
-        if held:
-            held._finish_release(loss)
+    def _finish(self, request: Request, loss: LockLost | None) -> None:
+        if request.held:
+            request.held._finish_release(loss, is_confirmed=request.is_release_confirmed)
         self.ended.succeed(loss)
 
 

@@ -19,7 +19,7 @@ STOP_ADVICE = "Stop the work, then acquire the lock again."
 
 
 class Status(enum.Enum):
-    """The state of a hold. `RELEASED` and `LOST` are final, and every other state can change to `LOST`."""
+    """The state of a hold. `RELEASED`, `UNCONFIRMED` and `LOST` are final, and every other state can change to `LOST`."""
 
     HELD = enum.auto()
     # The block of `once` has ended, and the lock stays until the job's work is committed. Another run returns it to `HELD`.
@@ -27,11 +27,13 @@ class Status(enum.Enum):
     # The program has released the lock within its local lease, but the cluster hasn't answered yet.
     RELEASING = enum.auto()
     RELEASED = enum.auto()
+    # The release has failed, so the hold may have been lost without notice.
+    UNCONFIRMED = enum.auto()
     LOST = enum.auto()
 
     @property
     def is_released(self) -> bool:
-        return self in (Status.RELEASING, Status.RELEASED)
+        return self in (Status.RELEASING, Status.RELEASED, Status.UNCONFIRMED)
 
 
 class HoldState:
@@ -225,7 +227,7 @@ class Held:
                 # A listener can refer to its client, which would then outlive its last use.
                 state.listeners.clear()
 
-    def _finish_release(self, loss: LockLost | None) -> None:
+    def _finish_release(self, loss: LockLost | None, *, is_confirmed: bool) -> None:
         """Records the result of the release. The cluster may answer that the hold had already ended."""
         state = self._state
         with state.mutex:
@@ -234,8 +236,8 @@ class Held:
             if loss:
                 state.lose(loss)
                 return
-            state.status = Status.RELEASED
-        while state.release_listeners:
+            state.status = Status.RELEASED if is_confirmed else Status.UNCONFIRMED
+        while is_confirmed and state.release_listeners:
             state.release_listeners.pop()()
 
 

@@ -221,6 +221,7 @@ class Outbox:
 
     def _settle_release(self, request: Request, failure: Failure | None) -> None:
         if not failure:
+            request.is_release_confirmed = True
             request.finish()
             return
         session = self._session

@@ -42,6 +42,8 @@ class Request:
     # When the release first failed, in `_clock.monotonic`. It is 0 before.
     failing_since: float = 0
     is_finished: bool = False
+    # Whether the cluster has accepted the release. A request also finishes when its release fails.
+    is_release_confirmed: bool = False
     _on_finished: Callable[[LockLost | None], None] | None = None
 
     @property

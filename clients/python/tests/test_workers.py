@@ -6,6 +6,7 @@ import functools
 import multiprocessing
 import os
 import pathlib
+import threading
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from multiprocessing.pool import ThreadPool
 
@@ -18,12 +19,15 @@ from support import break_lock
 from test_attach import INSERT, count, fence, write
 
 import palisade_locks
+from palisade_locks._outbox import Failure, Outbox, Result
+from palisade_locks._session import Session
 from palisade_locks.fence import StaleToken
 
 engine = test_attach.engine
 old = test_attach.old
 overtake = test_attach.overtake
 FORK = multiprocessing.get_context("fork")
+SPAWN = multiprocessing.get_context("spawn")
 pytestmark = pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")
 
 
@@ -64,6 +68,7 @@ def through_another_process(work):
 DISPATCHERS = {
     "thread executor": lambda stack, work: stack.enter_context(ThreadPoolExecutor(1)).submit(work),
     "process executor": lambda stack, work: stack.enter_context(ProcessPoolExecutor(1, FORK)).submit(work),
+    "spawned executor": lambda stack, work: stack.enter_context(ProcessPoolExecutor(1, SPAWN)).submit(work),
     "thread pool": lambda stack, work: stack.callback(stack.enter_context(ThreadPool(1)).apply_async(work).get),
     "process pool": lambda stack, work: stack.callback(stack.enter_context(FORK.Pool(1)).apply_async(work).get),
     "process": start_process,
@@ -100,6 +105,46 @@ def test_worker_that_cannot_confirm_the_release_is_refused(engine, client, name,
         overtake()
         (tmp_path / "go").touch()
     assert (tmp_path / "outcome").read_text() == "refused"
+
+
+def break_unnoticed(cluster, held, monkeypatch):
+    """Breaks a lock so that only the answer to its release can report the loss."""
+    monkeypatch.setattr(Session, "_is_gone", lambda *_: False)
+    break_lock(cluster, held)
+
+
+async def fail_to_reach_the_cluster(*_, **__):
+    return Failure(Result("call", 0, "UNAVAILABLE"), palisade_locks.PalisadeError("UNAVAILABLE", "no node has answered"))
+
+
+def start_daemon(stack, work):
+    thread = threading.Thread(target=work, daemon=True)
+    thread.start()
+    stack.callback(thread.join)
+
+
+@pytest.mark.parametrize("dispatcher", ["thread executor", "process executor", "daemon"])
+def test_failed_release_frees_only_daemon_threads(engine, cluster, client, name, overtake, tmp_path, dispatcher):
+    engines[os.getpid()] = engine
+    with contextlib.ExitStack() as workers:
+        with pytest.MonkeyPatch.context() as patch, client.lock(name) as held, fence.attach(engine, held):
+            DISPATCHERS.get(dispatcher, start_daemon)(workers, functools.partial(write_later, engine.url, tmp_path))
+            break_unnoticed(cluster, held, patch)
+            patch.setattr(Outbox, "_post", fail_to_reach_the_cluster)
+        overtake()
+        (tmp_path / "go").touch()
+    assert (tmp_path / "outcome").read_text() == ("written" if dispatcher == "daemon" else "refused")
+
+
+def test_loss_reported_by_the_release_fails_the_commit(engine, cluster, client, name, monkeypatch):
+    with engine.connect() as db:
+        with pytest.raises(palisade_locks.LockLost), client.lock(name) as held, fence.attach(engine, held):
+            db.exec_driver_sql(INSERT)
+            break_unnoticed(cluster, held, monkeypatch)
+            assert held.remaining
+        with pytest.raises(palisade_locks.LockLost):
+            db.commit()
+    assert count(engine) == 0
 
 
 def test_ended_session_of_a_worker_is_a_rejection(engine, old, overtake):
@@ -144,6 +189,25 @@ def test_lost_hold_still_counts_in_a_scope_of_its_worker(engine, cluster, client
     with ThreadPoolExecutor(1) as threads:
         with pytest.raises(palisade_locks.LockLost), client.lock(name) as held, fence.attach(engine, held):
             result = threads.submit(work)
+            break_lock(cluster, held)
+        (tmp_path / "go").touch()
+    assert isinstance(result.exception(), palisade_locks.LockLost)
+
+
+def test_hold_lost_during_a_scope_of_its_worker_counts(engine, cluster, client, name, tmp_path):
+    def work():
+        wait_until((tmp_path / "left").exists, "the dispatcher has left its scope")
+        with client.lock(f"{name}/inner") as inner, fence.attach(engine, inner):
+            (tmp_path / "attached").touch()
+            wait_until((tmp_path / "go").exists, "the dispatcher is done")
+            write(engine)
+
+    with ThreadPoolExecutor(1) as threads:
+        with pytest.raises(palisade_locks.LockLost), client.lock(name) as held:
+            with fence.attach(engine, held):
+                result = threads.submit(work)
+            (tmp_path / "left").touch()
+            wait_until((tmp_path / "attached").exists, "the worker has opened its scope")
             break_lock(cluster, held)
         (tmp_path / "go").touch()
     assert isinstance(result.exception(), palisade_locks.LockLost)

@@ -141,13 +141,17 @@ class Attachment:
         """Returns whether a worker has dropped this hold. After a loss it must not, because it does a stale holder's work."""
         if not self._has_outlived_scope():
             return False
+        # Nobody can confirm a failed release, or that of a `Sequencer`, but a daemon thread would otherwise keep its token forever.
         if isinstance(self.held, Held):
-            return status_of(self.held) is Status.RELEASED
-        # Nobody can confirm the release of a `Sequencer`, but a daemon thread would otherwise keep its token forever.
+            status = status_of(self.held)
+            return status is Status.RELEASED or (status is Status.UNCONFIRMED and self.worker is Worker.DAEMON)
         return self.worker is Worker.DAEMON and self.is_released()
 
     def yields_to_new_scope(self) -> bool:
         """Returns whether a task or worker that has outlived this scope drops the hold when it attaches another one."""
+        if self.worker is Worker.DISPATCHED and isinstance(self.held, Held):
+            # The hold can still be lost, so only `has_expired` ends it.
+            return False
         # A daemon thread may be serving another caller by now. Any other code is still doing the work of a lost hold.
         return (self.origin or self).is_over and (self.worker is Worker.DAEMON or status_of(self.held) is not Status.LOST)
 

@@ -1,30 +1,28 @@
 """Decides before each statement of one connection whether to claim, to check, to begin a transaction, or to refuse.
 
-`Gate` has the rules, and `Transaction` knows the holds. A `Link` runs their statements in one kind of database.
+`Gate` has the rules, its base class follows the connection, and `Transaction` knows the holds.
+A `Link` runs their statements in one kind of database.
 """
 
 import contextlib
 import copy
 import sys
-import threading
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, TypeVar
 
 from .._errors import PalisadeError
 from ._attachment import Attachment as Attachment
 from ._errors import FenceError, StaleToken, refused
-from ._holds import Hold
-from ._link import Link, sqlstate_of
+from ._follower import Follower
+from ._link import sqlstate_of
 from ._own_transactions import note_use
 from ._patches import unwrapped
 from ._statements import Kind, classify, first_word
 from ._store_errors import _on_replica
-from ._transaction import Transaction
 
 INVALID_TRANSACTION_END = "2D000"
 
 T = TypeVar("T")
-Find = Callable[[], tuple[Attachment, ...]]
 
 # The gates of the drivers' own connections, by the ID of each. Its hooks must not keep a connection from becoming garbage.
 gates: dict[int, "Gate"] = {}
@@ -35,112 +33,8 @@ def gate_of(connection: object) -> "Gate | None":
     return gates.get(id(connection)) or gates.get(id(unwrapped(connection)))
 
 
-class Gate:
+class Gate(Follower):
     """`find` returns the attachments of the caller. Without any, statements pass, unless their transaction has a hold."""
-
-    def __init__(self, link: Link, find: Find) -> None:
-        self.link = link
-        self.find = find
-        # This is set while the driver runs a statement, so that its calls of other hooked methods pass.
-        self.is_busy = False
-        # This runs once, after the current statement.
-        self.after_statement: Callable[[], None] | None = None
-        # Who has sent the last statement; see _own_transactions.py.
-        self.last_caller: object = None
-        self._mutex = threading.RLock()
-        self._transaction = Transaction(link, self._has_changed_tables)
-        self._found: tuple[Attachment, ...] = ()
-        # The reason why the open transaction must not commit.
-        self._failure: PalisadeError | None = None
-
-    def is_active(self) -> bool:
-        if self._transaction.holds or self._failure or self.find():
-            return True
-        self.link.is_followed = False
-        return False
-
-    def _has_nothing_to_end(self) -> bool:
-        return not (self._transaction.holds or self._failure) and self.link.KNOWS_ROLLBACKS and not self.link.in_transaction()
-
-    def has_called(self) -> bool:
-        """Returns whether the current call of the driver comes from the gate."""
-        with self._mutex:
-            return self.is_busy
-
-    def forget_check(self) -> None:
-        self._transaction.checked.clear()
-
-    def close(self) -> None:
-        """Learns that the transaction has ended without a commit."""
-        self._failure = None
-        self._transaction.end(is_committed=False)
-
-    def blocks(self, held: Hold, server: object) -> bool:
-        """Returns whether a claim in that database would wait for the open transaction."""
-        link = self.link
-        return self._transaction.blocks(held) and link.raw is not None and link.in_transaction() and link.server() == server
-
-    def end_session(self, held: Hold, server: object, caller: object) -> None:
-        """Ends the session if it still blocks the claim, and nobody else has used it since `caller`."""
-        if not self._mutex.acquire(blocking=False):
-            return
-        try:
-            if self.last_caller == caller and self.blocks(held, server):
-                # MySQL answers with an error.
-                with self._turn(), contextlib.suppress(Exception):
-                    self.link.end_session()
-        finally:
-            self._mutex.release()
-
-    def restore_session(self) -> None:
-        """Prepares the connection for code without a lock, unless a fenced transaction is open."""
-        if self.link.has_changed_session:
-            with self._mutex:
-                if not self.is_busy and not (self._transaction.holds and self.link.in_transaction()):
-                    with self._turn():
-                        self._restore_session()
-
-    def _restore_session(self) -> None:
-        # This waits for the next statement or the return to the pool, so that the program can still read its last result.
-        if self.link.has_changed_session:
-            self.link.restore_session()
-
-    @contextlib.contextmanager
-    def _turn(self) -> Iterator[bool]:
-        """Yields whether the rules apply."""
-        with self._mutex:
-            if self.is_busy:
-                yield False
-                return
-            self.is_busy = True
-            try:
-                yield self._catch_up()
-            except BaseException:
-                self.forget_check()
-                raise
-            finally:
-                self.is_busy = False
-                self._found = ()
-                if self.after_statement:
-                    self.after_statement()
-                    self.after_statement = None
-
-    def _catch_up(self) -> bool:
-        link = self.link
-        self._found = self.find()
-        if self._found and not link.is_followed:
-            link.look()
-        if self._transaction.holds and not link.in_transaction():
-            self._transaction.end(is_committed=False)
-        link.is_followed = bool(self._found or self._transaction.holds or self._failure)
-        return link.is_followed
-
-    @contextlib.contextmanager
-    def unchecked(self) -> Iterator[None]:
-        """Wraps a method of the driver that sends its own statements, and may end the transaction."""
-        with self._turn():
-            self.forget_check()
-            yield
 
     def claim(self) -> None:
         """Claims now, unless a transaction is open. Then its next statement does that."""
@@ -389,19 +283,6 @@ class Gate:
         except BaseException:
             self._abandon()
             raise
-
-    def _has_changed_tables(self) -> bool:
-        link = self.link
-        if link.raw is None or link.driver is not link.raw:
-            return False
-        # A stream or another thread may keep the connection busy.
-        if not self._mutex.acquire(blocking=False):
-            return True
-        try:
-            with self._turn() as applies:
-                return applies and (link.has_failed() or link.has_changed_tables())
-        finally:
-            self._mutex.release()
 
     @contextlib.contextmanager
     def block(self, manager: contextlib.AbstractContextManager[Any]) -> Iterator[Any]:

@@ -11,7 +11,8 @@ from . import _patches
 from ._attachment import Attachment
 from ._context import installing
 from ._errors import refused
-from ._gate import Find, Gate, gates
+from ._follower import Find
+from ._gate import Gate, gates
 from ._patches import unwrapped
 from ._proxies import UNCHECKABLE, FencedConnection
 

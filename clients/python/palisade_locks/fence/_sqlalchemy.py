@@ -22,7 +22,8 @@ from .._uncommitted import Job, Uncommitted
 from . import _patches
 from ._context import attachments_of, detached, extended, in_context, innermost, installing, scoped_sessions
 from ._errors import refused
-from ._gate import Attachment, Find, Gate
+from ._follower import Find
+from ._gate import Attachment, Gate
 from ._in_place import hook, postgres_driver, remove_source
 from ._notices import instances_of
 from ._proxies import FencedConnection

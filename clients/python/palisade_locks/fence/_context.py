@@ -8,6 +8,7 @@ from typing import Any, TypeVar
 
 from ._attachment import Attachment
 from ._awaiting import enter_for_task, leave_for_task
+from ._own_transactions import change_caller
 
 T = TypeVar("T")
 
@@ -75,6 +76,12 @@ def extended(variable: ContextVar[tuple[T, ...]], entry: T, is_replaced: Callabl
 
 def current() -> tuple[Attachment, ...]:
     return _current.get()
+
+
+def run_for_task(work: Callable[..., Any], /, *arguments: Any, **named: Any) -> Any:
+    """Runs a call that an event loop has given to an executor. The thread's earlier transactions may belong to other tasks."""
+    change_caller()
+    return work(*arguments, **named)
 
 
 def run_with(attachments: tuple[Attachment, ...], work: Callable[..., Any], /, *arguments: Any, **named: Any) -> Any:

@@ -46,6 +46,11 @@ def current_caller() -> object:
     return (_own.identity, greenlet if greenlet is not None and greenlet.parent is not None else None, awaited_call())
 
 
+def change_caller() -> None:
+    """Stops counting the thread's open transactions as those of the running code."""
+    _own.identity = object()
+
+
 def note_use(gate: Blocker) -> None:
     if (caller := current_caller()) != gate.last_caller:
         gate.last_caller = caller

@@ -1,5 +1,6 @@
 """Passes the attachments of a block on to the threads and processes that do its work."""
 
+import asyncio
 import functools
 import inspect
 import threading
@@ -12,7 +13,7 @@ from typing import Any
 
 from . import _patches
 from ._attachment import Attachment, Worker
-from ._context import current, installing, run_with
+from ._context import current, installing, run_for_task, run_with
 from ._parent import for_process
 
 # joblib has a copy of this module.
@@ -53,6 +54,8 @@ def _pass_on_to_threads() -> None:
 
     @functools.wraps(submit)
     def submit_attached(executor: ThreadPoolExecutor, work: Callable[..., Any], /, *arguments: Any, **named: Any) -> Any:
+        if asyncio._get_running_loop():
+            work = functools.partial(run_for_task, work)
         # A thread that the executor starts now will also serve other callers.
         return run_with((), submit, executor, _bound(work), *arguments, **named)
 

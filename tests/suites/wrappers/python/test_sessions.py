@@ -99,7 +99,7 @@ def test_caller_waits_for_others_but_not_for_itself(shop, has_other):
 
 
 @pytest.mark.parametrize("shop", ["postgres"], indirect=True)
-@pytest.mark.parametrize("owner", ["event loop", "greenlet"])
+@pytest.mark.parametrize("owner", ["event loop", "greenlet", "executor of a loop"])
 def test_other_work_of_the_same_thread_keeps_its_grace(shop, owner):
     first, later = shop.connect(), shop.connect()
 
@@ -110,10 +110,17 @@ def test_other_work_of_the_same_thread_keeps_its_grace(shop, owner):
     async def write_in_loop():
         write(first, 1)
 
-    asyncio.run(write_in_loop()) if owner == "event loop" else greenlet.greenlet(write).switch(first, 1)
+    async def write_in_executor(db, number):
+        await asyncio.get_running_loop().run_in_executor(executor, write, db, number)
+
+    executor = shop.stack.enter_context(ThreadPoolExecutor(1))
+    if owner == "greenlet":
+        greenlet.greenlet(write).switch(first, 1)
+    else:
+        asyncio.run(write_in_loop() if owner == "event loop" else write_in_executor(first, 1))
     with ThreadPoolExecutor(1) as thread:
         commit = thread.submit(lambda: time.sleep(WORK_SECONDS) or first.commit())
-        write(later, 2)
+        asyncio.run(write_in_executor(later, 2)) if owner == "executor of a loop" else write(later, 2)
         commit.result()
     later.commit()
     assert shop.store.ids() == [1, 2]

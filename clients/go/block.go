@@ -7,6 +7,7 @@ import (
 	"errors"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"palisade.example/palisade/internal/bridge"
 )
@@ -20,6 +21,8 @@ type holdState struct {
 	// mark caches the result of markOf, which has to decode the sequencer.
 	mark     markID
 	findMark sync.Once
+	// lateLoss is set if the answer to the release was the first sign of a loss.
+	lateLoss atomic.Pointer[error]
 }
 
 // A markID identifies the high-water mark of a hold. The cluster is empty if it has no key.
@@ -47,11 +50,19 @@ func isSameHold(a, b Hold) bool {
 
 func isSameLock(a, b Hold) bool { return markOf(a) == markOf(b) }
 
-func isUnlocked(hold Hold) bool { return errors.Is(hold.Err(), ErrUnlocked) }
+// endOf is like Hold.Err, but returns ErrUnlocked only after a clean release. A lost hold must keep failing the blocks inside its own.
+func endOf(hold Hold) error {
+	if loss := hold.state().lateLoss.Load(); loss != nil {
+		return *loss
+	}
+	return hold.Err()
+}
+
+func isUnlocked(hold Hold) bool { return errors.Is(endOf(hold), ErrUnlocked) }
 
 // isReleased reports whether a hold has ended in good order, or only waits for the commit of its job.
 func isReleased(hold Hold) bool {
-	err := hold.Err()
+	err := endOf(hold)
 	return errors.Is(err, ErrUnlocked) || err == nil && hold.state().work.isPending()
 }
 

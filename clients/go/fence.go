@@ -133,7 +133,7 @@ func requireHeld(hold Hold) error {
 	if os.Getenv("PALISADE_DRILL") == "first" {
 		return nil
 	}
-	return hold.Err()
+	return endOf(hold)
 }
 
 // newGuard checks that a hold fits the fence.

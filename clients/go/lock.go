@@ -4,6 +4,7 @@ package palisade
 
 import (
 	"context"
+	"errors"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -142,6 +143,9 @@ func (l *Lock) awaitRelease() error {
 	defer timer.Stop()
 	select {
 	case err := <-l.acquisition.released:
+		if errors.Is(err, ErrLost) {
+			l.fenced.lateLoss.Store(&err)
+		}
 		return err
 	case <-timer.C:
 		return unreachable("no node acknowledged the release of %v within %v", l, callTimeout)

@@ -124,9 +124,15 @@ final class Checks {
     }
 
     void check() throws SQLException {
+        // All claims come before the first check, which takes the snapshot.
         for (Entry entry : current) {
             if (!entry.isChecked && !entry.isPostponed) {
-                entry.isPostponed = entry.guard.canPostpone(db) || !claimLate(entry);
+                claimBeside(entry);
+            }
+        }
+        for (Entry entry : current) {
+            if (!entry.isChecked && !entry.isPostponed) {
+                entry.isPostponed = !finishClaim(entry);
                 entry.isChecked = !entry.isPostponed && entry.guard.call(db, Store.Check.SHARE_UNLESS_READ_ONLY);
                 entry.wasReadOnly |= !entry.isChecked;
                 if (entry.isChecked) {
@@ -220,16 +226,23 @@ final class Checks {
         return entry.guard.held.isReleased() || commit.isAwaitedBy(entry.guard.held);
     }
 
-    /** Claims for a transaction that began before its hold had claimed. Returns false if a replica postpones the claim. */
-    private boolean claimLate(Entry entry) throws SQLException {
+    /** Claims on another connection if the transaction began before its hold had claimed, unless a replica postpones the claim. */
+    private void claimBeside(Entry entry) throws SQLException {
         Guard guard = entry.guard;
-        if (!entry.claimsInside && !guard.hasClaimed(db)) {
+        entry.isPostponed = guard.canPostpone(db);
+        entry.wasReadOnly |= entry.isPostponed;
+        if (!entry.isPostponed && !entry.claimsInside && !guard.hasClaimed(db)) {
             entry.mayHaveOlderSnapshot = true;
             guard.enclosing.set(db);
             // A claim on another connection would wait for this transaction, or end its session.
             boolean blocksOthers = guard.store.dialect == Dialect.SQLITE || lockedMarks.containsKey(guard.markName);
             entry.claimsInside = blocksOthers || !guard.claimBeside(db, pool);
         }
+    }
+
+    /** Checks the snapshot, and claims in this transaction if {@link #claimBeside} couldn't. Returns false on a replica. */
+    private boolean finishClaim(Entry entry) throws SQLException {
+        Guard guard = entry.guard;
         if (entry.mayHaveOlderSnapshot && guard.hasOlderSnapshot(db)) {
             throw FenceException.refused("a transaction whose snapshot is older than the claim of " + guard.held.name()
                     + ", because it could miss the last holder's writes; begin it inside the fenced scope, or use READ COMMITTED");

@@ -16,10 +16,10 @@ export function currentBlocks() {
   return storage.getStore();
 }
 
-/** @template T @param {Block} block @param {() => T} work */
-export function inBlock(block, work) {
+/** @template T @param {Block[]} blocks The innermost comes first. @param {() => T} work */
+export function inBlocks(blocks, work) {
   // A query builder sends its statement only when it is awaited, so that must happen inside the block.
-  return storage.run([block, ...currentBlocks() ?? []], async () => await work());
+  return storage.run(blocks, async () => await work());
 }
 
 /** @template T @param {() => T} action */

@@ -56,9 +56,14 @@ export class Binding {
 function supersedes({ grant, depth }, outer) {
   if (depth >= outer.depth) return false;
   if (outer.grant.isReleased?.()) return !grant.isReleased?.();
-  const { name, slot, token, sequencer } = outer.grant;
+  return replaces(grant, outer.grant);
+}
+
+/** Returns whether a hold is the other one, or a newer one of the same lock and slot. @param {Grant} grant @param {Grant} other */
+export function replaces(grant, other) {
+  const { name, slot, token, sequencer } = other;
   if (grant.name !== name || grant.slot !== slot || grant.token < token) return false;
-  return grant === outer.grant || claimsOf(grant.sequencer).iss === claimsOf(sequencer).iss;
+  return grant === other || claimsOf(grant.sequencer).iss === claimsOf(sequencer).iss;
 }
 
 /** A pool that is wrapped twice finds the same outer scope twice. @param {Holds} holds */

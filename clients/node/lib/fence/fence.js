@@ -9,8 +9,8 @@ import { checkOptions, checkWork } from "../arguments.js";
 import { connect } from "../client.js";
 import { badArgument, PalisadeError } from "../errors.js";
 import { GRANT } from "../hold.js";
-import { currentBlocks, inBlock } from "../scope.js";
-import { Binding } from "./binding.js";
+import { currentBlocks, inBlocks } from "../scope.js";
+import { Binding, replaces } from "./binding.js";
 import { cached } from "./facade.js";
 import { accepts, checkGrant, covers, Holder } from "./holder.js";
 import { mysql } from "./mysql.js";
@@ -130,7 +130,10 @@ export class Fence {
   /** @template T @param {Hold} hold @param {() => T} work */
   async attach(hold, work) {
     checkWork("attach", work);
-    return await inBlock({ fence: this, grant: this.#grantOf(hold) }, work);
+    const grant = this.#grantOf(hold);
+    // A job that schedules its next run inside its scope would otherwise collect holds, and each statement looks at all of them.
+    const enclosing = currentBlocks()?.filter((outer) => outer.fence.#identity !== this.#identity || !replaces(grant, outer.grant));
+    return await inBlocks([{ fence: this, grant }, ...enclosing ?? []], work);
   }
 
   /**

@@ -125,11 +125,13 @@ export class Transaction {
 
   /** Prepares for a statement that can write. A released hold counts only in its own block. @param {Holds} holds */
   async admit(holds, text = "") {
+    const unchecked = [];
     for (const member of this.#members) {
       if (member.holder.isReleased && !includes(holds, member)) continue;
       await member.holder.checkHold();
-      if (!this.failure && !member.isChecked) await this.#check(member);
+      if (!member.isChecked) unchecked.push(member);
     }
+    if (!this.failure) await this.#check(unchecked);
     if (this.failure) throw this.failure;
     if (this.#hidesTestWrites(holds)) await this.#link.noteRelease?.();
     this.#noteWork(holds, text);
@@ -159,11 +161,13 @@ export class Transaction {
   /** A released hold can commit, because its check still blocks the next claim. */
   async admitCommit() {
     if (this.failure) throw this.failure;
+    const unchecked = [];
     for (const member of this.#members.filter(({ holder }) => !holder.isReleased)) {
       await member.holder.checkHold();
       // The transaction may have written before the block.
-      if (!member.seesClaim && !member.wasChecked) await this.#check(member);
+      if (!member.seesClaim && !member.wasChecked) unchecked.push(member);
     }
+    if (unchecked.length > 0) await this.#check(unchecked);
     await this.checkLateWrites();
   }
 
@@ -175,13 +179,23 @@ export class Transaction {
     }
   }
 
-  /** @param {Member} member */
-  async #check(member) {
+  /** @param {Member[]} members */
+  async #check(members) {
     try {
-      if (member.seesClaim || await this.#claimLate(member)) await this.#share(member, this.#link.share);
-      else member.wasReadOnly = true;
+      // All claims come before the first check, which takes the snapshot.
+      const due = [];
+      for (const member of members) {
+        if (member.seesClaim || await this.#claimBeside(member)) due.push(member);
+        else member.wasReadOnly = true;
+      }
+      for (const member of due) {
+        if (member.seesClaim || await this.#finishClaim(member)) await this.#share(member, this.#link.share);
+        else member.wasReadOnly = true;
+      }
     } catch (error) {
-      if (error instanceof PalisadeError && error.code !== "REFUSED") this.failure = error;
+      // In MySQL, a failed check rolls the transaction back, including the checks of its other holds.
+      const undoesChecks = this.#link.commitsImplicitly && this.#members.some(({ isChecked }) => isChecked);
+      if (error instanceof PalisadeError ? error.code !== "REFUSED" : undoesChecks) this.failure = error;
       throw error;
     }
   }
@@ -194,16 +208,21 @@ export class Transaction {
   }
 
   /**
-   * Claims for a hold that hadn't claimed, or wasn't known, when the transaction began. Returns false on a standby.
-   * @param {Member} member
+   * Claims on another connection for a hold that hadn't claimed, or wasn't known, when the transaction began.
+   * Returns false on a standby. @param {Member} member
    */
-  async #claimLate(member) {
-    const { holder } = member;
+  async #claimBeside({ holder }) {
     if (!holder.hasClaimed && holder.notes.hasMetStandby && await this.#link.readsOnStandby()) return false;
     // A claim on another connection would wait for this transaction, and then end its session.
     const blocksClaim = this.#members.some((other) => other.wasChecked && other.holder.hasLockOf(holder));
     if (!holder.hasClaimed) holder.enclosing = this;
     if (!holder.hasClaimed && !blocksClaim) await claimElsewhere(holder, this.#link);
+    return true;
+  }
+
+  /** Checks the snapshot, or claims in this transaction if no other could. Returns false on a standby. @param {Member} member */
+  async #finishClaim(member) {
+    const { holder } = member;
     if (holder.hasClaimed) {
       await this.#link.checkSnapshot?.(holder.notes);
       member.seesClaim = true;

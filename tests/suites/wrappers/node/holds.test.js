@@ -9,6 +9,7 @@ import { after, before, beforeEach, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { connect, Fence, holdFromEnvironment } from "palisade-locks";
 import { mysql } from "./mysql.js";
+import { currentBlocks } from "./node_modules/palisade-locks/lib/scope.js";
 import { postgres } from "./postgres.js";
 
 const address = JSON.parse(process.env.ADDRESS);
@@ -149,6 +150,18 @@ test("a task from a released scope can open its own", async (t) => {
   events.emit("wake");
   await late;
   assert.equal(await count(), 3);
+});
+
+test("a job that schedules itself in its scope keeps one hold", async (t) => {
+  const [outer, { name }] = [await lock(t), await lock(t)];
+  const run = async (round) => {
+    const hold = await client.lock(`${name}/job`);
+    return await fence.attach(hold, async () => {
+      await hold.unlock();
+      return round < 5 ? await run(round + 1) : currentBlocks().length;
+    });
+  };
+  assert.equal(await fence.attach(outer, () => run(0)), 2);
 });
 
 test("a scope waits for a pool that is full for a moment", async (t) => {

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 from typing import Any, Generic, TypeVar
 
+from .._errors import LockLost
 from .._held import Held
 from ._gate import Attachment
 from ._patches import unwrapped
@@ -12,6 +13,8 @@ from ._sequencer import Sequencer
 from ._workers import reach_workers
 
 T = TypeVar("T")
+# Drivers and ORMs use these names for the errors of a broken connection.
+CONNECTION_ERRORS = {"OperationalError", "InterfaceError", "PostgresConnectionError"}
 
 
 class Attached(Generic[T]):
@@ -35,6 +38,8 @@ class Attached(Generic[T]):
 
     def __exit__(self, *error: Any) -> None:
         self._stack.__exit__(*error)
+        if loss := _hidden_loss(error[1]):
+            raise loss
 
     async def __aenter__(self) -> T:
         if isinstance(self._held, Held) and not self._held.sequencer:
@@ -44,6 +49,14 @@ class Attached(Generic[T]):
 
     async def __aexit__(self, *error: Any) -> None:
         self.__exit__(*error)
+
+
+def _hidden_loss(error: BaseException | None) -> LockLost | None:
+    """Returns the loss that a failed rollback has replaced. The rollback fails if the next holder has terminated the session."""
+    earlier = error
+    while earlier and any(kind.__name__ in CONNECTION_ERRORS for kind in type(earlier).__mro__):
+        earlier = earlier.__context__
+    return earlier if earlier is not error and isinstance(earlier, LockLost) else None
 
 
 def _hooks(target: Any, attachment: Attachment) -> contextlib.AbstractContextManager[Any]:

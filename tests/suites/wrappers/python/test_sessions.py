@@ -12,10 +12,12 @@ import asyncpg
 import databases
 import greenlet
 import psycopg
+import psycopg2
 import pymysql
 import pytest
 from actors import built
 from cluster import REPOSITORY, free_port
+from sqlalchemy import create_engine
 from sqlalchemy.ext.asyncio import create_async_engine
 from stores import Mysql, Postgres
 
@@ -225,3 +227,46 @@ def test_claim_stays_due_until_the_standby_is_promoted(shop, server):
             db.commit()
             assert value(admin, "SELECT pg_promote()")
             assert value(db, "SELECT mark FROM palisade_marks") == held.token
+
+
+def write_twice_with_sqlalchemy(shop, driver, between):
+    address = shop.address
+    engine = create_engine(f"{driver}://{address['user']}@{address['host']}:{address['port']}/{shop.store.address['database']}")
+    shop.stack.callback(engine.dispose)
+    with shop.scope(engine) as held, engine.begin() as db:
+        db.exec_driver_sql(insert(1))
+        between(held)
+        db.exec_driver_sql(insert(2))
+
+
+def write_twice_with_psycopg2(shop, _, between):
+    db = shop.stack.enter_context(contextlib.closing(psycopg2.connect(**shop.address, dbname=shop.store.address["database"])))
+    with shop.scope(db) as held, db:
+        value(db, insert(1))
+        between(held)
+        value(db, insert(2))
+
+
+@pytest.mark.parametrize(
+    ("shop", "write_twice", "driver"),
+    [
+        ("postgres", write_twice_with_sqlalchemy, "postgresql+psycopg"),
+        ("postgres", write_twice_with_sqlalchemy, "postgresql+psycopg2"),
+        ("mysql", write_twice_with_sqlalchemy, "mysql+pymysql"),
+        ("postgres", write_twice_with_psycopg2, None),
+    ],
+    indirect=["shop"],
+)
+def test_failed_rollback_does_not_hide_the_loss(shop, write_twice, driver):
+    """The client knows of the loss, and the next holder has terminated the session, so the rollback fails."""
+    lock_lost = importlib.import_module("palisade_locks").LockLost
+
+    def lose(held):
+        with shop.fences.detached():
+            shop.store.claim(shop.client.cluster_id(), held.name, 0, held.token + 1000)
+            with pytest.raises(lock_lost):
+                shop.fence.admit(shop.connect(), held)
+
+    with pytest.raises(lock_lost):
+        write_twice(shop, driver, lose)
+    assert shop.store.ids() == []

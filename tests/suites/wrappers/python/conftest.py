@@ -13,7 +13,7 @@ from stores import Postgres
 
 CLIENT = REPOSITORY / "clients/python"
 HERE = Path(__file__).parent
-sys.path.append(str(CLIENT / "tests/error_log"))
+sys.path.append(str(REPOSITORY / "clients/python/tests/error_log"))
 
 import error_check  # noqa: E402
 import error_log  # noqa: E402

@@ -90,8 +90,8 @@ fn lines(output: Output, result: &v1::CheckResult) -> String {
         State::Current => (
             "CURRENT",
             Tone::Good,
-            "The sequencer was current during this call, but that can change at any time. So the resource must check it at each \
-             write.",
+            "The sequencer was current during this call, but that can change at any time. The resource must also compare the \
+             fencing token atomically with each write.",
         ),
         State::Superseded => (
             "STALE",

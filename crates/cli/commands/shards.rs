@@ -43,7 +43,7 @@ pub(crate) struct ShardsArgs {
     /// Number of shards (1 to 10000); must be the same for all members
     #[arg(long, value_name = "SHARDS", value_parser = crate::values::count_in::<u32>(1..=u64::from(CAPACITY_MAX)))]
     count: u32,
-    /// Lease TTL; all shards are lost after this long without cluster contact (2s to 24h)
+    /// Lease TTL; an outage longer than about half of it can cost all shards (2s to 24h)
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "10s")]
     ttl: Duration,
     #[command(flatten)]

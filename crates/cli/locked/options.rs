@@ -29,7 +29,7 @@ pub(crate) struct RunLockedArgs {
     /// Exit code to return if the lock isn't acquired in time
     #[arg(short = 'E', long, value_name = "CODE", default_value_t = Exit::NOT_ACQUIRED.code(), hide_short_help = true, value_parser = crate::values::count::<u8>)]
     pub(crate) conflict_exit_code: u8,
-    /// Lease TTL; the lock is lost after this long without cluster contact (2s to 24h)
+    /// Lease TTL; an outage longer than about half of it can cost the lock (2s to 24h)
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "10s")]
     pub(crate) ttl: Duration,
     #[command(flatten)]

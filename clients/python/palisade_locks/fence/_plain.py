@@ -25,7 +25,7 @@ _attached: dict[int, tuple[list[Attachment], Gate]] = {}
 def attach_plain(target: Any, attachment: Attachment) -> Iterator[Any]:
     given = target._raw if isinstance(target, FencedConnection) else target
     # A tracer, such as that of OpenTelemetry, puts a proxy around the connection.
-    raw = unwrapped(given)
+    raw = unwrapped(given) if attachment.store == "sqlite" else _behind_handle(unwrapped(given))
     if not hasattr(raw, SIGNS[attachment.store]):
         raise TypeError(f"a {type(attachment.fence).__name__} cannot check a connection of {type(raw).__module__}")
     attachment.database = attachment.new_link(raw).address()
@@ -43,6 +43,13 @@ def attach_plain(target: Any, attachment: Attachment) -> Iterator[Any]:
         yield FencedConnection(given, gate) if attachment.store == "sqlite" else given
         # The gate can't send a check before each kind of commit that may follow the block.
         gate.check_writes()
+
+
+def _behind_handle(handle: Any) -> Any:
+    """Returns the driver's connection to which a pool's handle forwards its calls, or else the handle itself."""
+    owner = unwrapped(getattr(handle.cursor, "__self__", None))
+    # Every driver has `autocommit`. A layer without it, such as DBUtils, may retry a rejected write on a new connection.
+    return owner if not hasattr(type(handle), "cursor") and hasattr(type(owner), "autocommit") else handle
 
 
 @contextlib.contextmanager

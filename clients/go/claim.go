@@ -70,7 +70,7 @@ func (g *gate) claimHere(ctx context.Context) error {
 			}
 		}
 		err := claimAll(ctx, uses, func(held *guard) error {
-			g.mayHaveTimeout = true
+			g.mustRestore = true
 			return held.claimAndCommit(ctx, g.link)
 		})
 		if g.wasOnReplica = err == errReplica; err != nil {
@@ -172,7 +172,7 @@ func (g *gate) claimElsewhere(ctx context.Context, held *guard) error {
 		return errNoSpare
 	}
 	defer other.release()
-	defer g.store.restoreTimeout(other.Link)
+	defer g.store.restoreSession(other.Link)
 	return held.finishClaim(ctx, other.Link)
 }
 

@@ -44,7 +44,7 @@ func (c *fencedConn) Close() error {
 		c.gate.abort()
 	}
 	if c.isBorrowed {
-		c.gate.restoreTimeout()
+		c.gate.restoreSession()
 	}
 	defer c.gate.Forget()
 	return release()
@@ -57,7 +57,7 @@ func (c *fencedConn) IsValid() bool {
 		c.gate.abort()
 	}
 	c.calls = 0
-	c.gate.restoreTimeout()
+	c.gate.restoreSession()
 	base, canTell := c.base.Conn.(driver.Validator)
 	return !c.isBorrowed && !c.base.isBroken && (!canTell || base.IsValid())
 }

@@ -88,7 +88,7 @@ func (f *Fence) Claim(ctx context.Context, db Execer, hold Hold) error {
 			return err
 		}
 		defer conn.Close()
-		defer f.store.restoreTimeout(pooledLink{conn})
+		defer f.store.restoreSession(pooledLink{conn})
 		return g.claimAndCommit(ctx, pooledLink{conn})
 	}
 	if conn, isConn := db.(*sql.Conn); isConn && f.store == sqlite && f.store.requireTransaction(ctx, db) != nil {

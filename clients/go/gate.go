@@ -29,8 +29,8 @@ type gate struct {
 	mayLackAutocommit bool
 	// wasOnReplica is set if the last claim on this connection met a standby or replica. It is a hint, and never proof.
 	wasOnReplica bool
-	// mayHaveTimeout is set from a claim or check until restoreTimeout.
-	mayHaveTimeout bool
+	// mustRestore is set from a claim or check until restoreSession.
+	mustRestore bool
 	// running counts the fenced statements whose rows haven't ended.
 	running int
 }
@@ -91,7 +91,7 @@ func (g *gate) run(ctx context.Context, text string, send func() error) error {
 
 func (g *gate) enter(ctx context.Context, s statement) (bridge.Leave, error) {
 	if !g.isFenced(ctx) {
-		g.restoreTimeout()
+		g.restoreSession()
 		if s.kind == workKind {
 			g.tx.noteWork()
 		}

@@ -92,7 +92,7 @@ func (g *gate) checkAll(ctx context.Context) error {
 	if g.readsOnReplica(ctx) {
 		return nil
 	}
-	g.mayHaveTimeout = true
+	g.mustRestore = true
 	err := g.requireOpen(ctx)
 	// All claims come before the first check, which takes the snapshot.
 	for _, u := range g.tx.uses {

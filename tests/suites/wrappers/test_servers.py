@@ -76,3 +76,34 @@ def test_timeout_lasts_until_the_fenced_transaction_ends(language, store, start,
     assert db.within(None).execute(TIMEOUT) == ["30" if own == "0" else own]
     db.do("commit")
     assert db.execute(TIMEOUT) == [own]
+
+
+@pytest.mark.stores("mysql")
+@pytest.mark.parametrize("scoped", [True, False])
+def test_connection_returns_to_the_pool_without_its_token(language, new_store, start, scoped):
+    """Otherwise, a stale holder's write that escaped its scope would pass with the token of the pool's current holder."""
+    store = new_store()
+    program = Program(start(language), store, size=1, scoped=scoped)
+    hold = program.lock()
+    program.actor.do("protect", patterns=[hold.name], tables=["orders"], roles=[])
+    for number in range(3):
+        hold.execute(insert(number))
+        plain = program.connect()
+        assert plain.attempt(insert(9))
+        plain.close()
+    assert store.ids() == [0, 1, 2]
+
+
+@pytest.mark.stores("mysql")
+def test_statement_after_a_scope_has_no_token(language, new_store, start):
+    store = new_store()
+    program = Program(start(language), store, scoped=True)
+    hold = program.lock()
+    program.actor.do("protect", patterns=[hold.name], tables=["orders"], roles=[])
+    db = program.connect()
+    db.within(hold).begin()
+    db.execute(insert(1))
+    db.within(None).execute(insert(2))
+    db.do("commit")
+    assert db.attempt(insert(3))
+    assert store.ids() == [1, 2]

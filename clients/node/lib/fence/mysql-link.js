@@ -13,10 +13,10 @@ const IN_TRANSACTION = 1;
 const AUTOCOMMIT = 2;
 const IN_READ_ONLY_TRANSACTION = 0x2000;
 
-/** A claim or a check sets MariaDB's idle timeout if there was none. On MySQL and with older SQL, this does nothing. */
-const RESTORE_TIMEOUT = `SET /*M! SESSION idle_write_transaction_timeout = CAST(IF(
+/** Turns off MariaDB's idle timeout if the fence has set it. The new writer ID makes the triggers ignore earlier checks. */
+const RESTORE_SESSION = `SET /*M! SESSION idle_write_transaction_timeout = CAST(IF(
   @palisade_set_timeout AND @@idle_write_transaction_timeout = 30, 0, @@idle_write_transaction_timeout) AS UNSIGNED), */
-  @palisade_set_timeout = NULL`;
+  @palisade_set_timeout = NULL, @palisade_writer = uuid()`;
 
 /** @param {Lender<MysqlConnection>} lender @param {MysqlConnection} connection @returns {Link} */
 export function linkTo(lender, connection) {
@@ -53,7 +53,7 @@ export function linkTo(lender, connection) {
     claimsWellInside: ({ isAfterRelease }) => Promise.resolve(Boolean(isAfterRelease)),
     restore() {
       // The driver sends statements in order, so nobody has to wait for this one, or to hear of its failure.
-      if (link.mustRestore) send(connection, RESTORE_TIMEOUT).catch(() => {});
+      if (link.mustRestore) send(connection, RESTORE_SESSION).catch(() => {});
       link.mustRestore = false;
     },
     release(breakage) {

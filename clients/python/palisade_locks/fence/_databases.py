@@ -90,7 +90,11 @@ def _with_cursors(db: Any) -> Any:
 
 
 def _bare(db: Any) -> Any:
-    return unwrapped(db._raw if isinstance(db, FencedConnection) else db)
+    if not isinstance(db, FencedConnection):
+        return unwrapped(db)
+    # The gate would otherwise clean up after its last scope later, and remove the token of the caller's own check.
+    db._gate.restore_session()
+    return unwrapped(db._raw)
 
 
 def _refuse_async(db: Any) -> None:

@@ -28,10 +28,10 @@ TRANSACTION_IS_OPEN = 1568
 # The bit of the server's status.
 IN_TRANSACTION = 1
 IS_READ_ONLY_TRANSACTION = 1792
-# mysql.sql sets this timeout to limit frozen writers. On MySQL and with older SQL, this statement changes nothing.
-RESTORE_TIMEOUT = """SET /*M! SESSION idle_write_transaction_timeout = CAST(
+# This turns off MariaDB's idle timeout if the fence has set it. The new writer ID makes the triggers ignore earlier checks.
+RESTORE_SESSION = """SET /*M! SESSION idle_write_transaction_timeout = CAST(
     IF(@palisade_set_timeout AND @@idle_write_transaction_timeout = 30, 0, @@idle_write_transaction_timeout) AS UNSIGNED), */
-    @palisade_set_timeout = NULL"""
+    @palisade_set_timeout = NULL, @palisade_writer = uuid()"""
 
 # The connections whose server accepted writes at the last look. Their checks don't spend a round trip on asking again.
 _to_primaries: weakref.WeakSet[Any] = weakref.WeakSet()
@@ -216,7 +216,7 @@ class MysqlLink(Link):
     def restore_session(self) -> None:
         # The program's own statement reports a broken connection.
         with contextlib.suppress(Exception):
-            self.run(RESTORE_TIMEOUT)
+            self.run(RESTORE_SESSION)
             self.has_changed_session = False
 
     def _call(self, procedure: str, cluster: str, held: Held | Sequencer) -> None:

@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 import asyncpg
 import databases
 import greenlet
+import mysql.connector
 import psycopg
 import psycopg2
 import pymysql
@@ -270,3 +271,53 @@ def test_failed_rollback_does_not_hide_the_loss(shop, write_twice, driver):
     with pytest.raises(lock_lost):
         write_twice(shop, driver, lose)
     assert shop.store.ids() == []
+
+
+@pytest.mark.parametrize("shop", ["mysql"], indirect=True)
+def test_own_check_after_a_scope_keeps_its_token(shop):
+    """The scope's token is removed before the next statement, which must not undo a check that the program has made since."""
+    shop.fences.MysqlFence(shop.name, cluster=shop.client.cluster_id()).protect(shop.connect(), "orders")
+    engine = create_engine(
+        "mysql+pymysql://", creator=lambda: pymysql.connect(**shop.address, database=shop.store.address["database"])
+    )
+    shop.stack.callback(engine.dispose)
+    with shop.client.lock(shop.name) as held, engine.connect() as db:
+        with shop.fence.attach(engine, held), db.begin():
+            db.exec_driver_sql(insert(1))
+        with db.begin():
+            shop.fence.share(db, held)
+            db.exec_driver_sql(insert(2))
+    assert shop.store.ids() == [1, 2]
+
+
+class Forwarding:
+    """Stands for a pool's handle, which forwards everything but has no `__wrapped__`."""
+
+    def __init__(self, connection):
+        self.connection = connection
+
+    def __getattr__(self, name):
+        return getattr(self.connection, name)
+
+
+def forwarded(shop):
+    return Forwarding(shop.connect())
+
+
+def from_connector_pool(shop):
+    database = shop.store.address["database"]
+    return shop.stack.enter_context(mysql.connector.connect(**shop.address, database=database, pool_name=database, pool_size=1))
+
+
+@pytest.mark.parametrize(
+    ("shop", "connect"), [("postgres", forwarded), ("mysql", forwarded), ("mysql", from_connector_pool)], indirect=["shop"]
+)
+def test_connection_behind_a_pools_handle_is_fenced(shop, connect):
+    db = connect(shop)
+    with pytest.raises(shop.fences.StaleToken), shop.scope(db) as held:
+        value(db, insert(1))
+        db.commit()
+        shop.store.claim(shop.client.cluster_id(), held.name, 0, held.token + 1000)
+        value(db, insert(2))
+    db.rollback()
+    assert shop.store.ids() == [1]

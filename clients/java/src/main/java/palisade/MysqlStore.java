@@ -15,10 +15,10 @@ final class MysqlStore extends Store {
     private static final int OPTION_PREVENTS_STATEMENT = 1290;
     private static final int TRANSACTION_HAS_BEGUN = 1568;
     private static final int READ_ONLY_TRANSACTION = 1792;
-    /** The SQL sets the variable when it turns MariaDB's timeout on. The application may have chosen another timeout since. */
-    private static final String RESTORE_TIMEOUT = "SET /*M! SESSION idle_write_transaction_timeout = CAST(IF(@palisade_set_timeout "
+    /** Turns off MariaDB's idle timeout if the fence has set it. The new writer ID makes the triggers ignore earlier checks. */
+    private static final String RESTORE_SESSION = "SET /*M! SESSION idle_write_transaction_timeout = CAST(IF(@palisade_set_timeout "
             + "AND @@idle_write_transaction_timeout = 30, 0, @@idle_write_transaction_timeout) AS UNSIGNED), */ "
-            + "@palisade_set_timeout = NULL";
+            + "@palisade_set_timeout = NULL, @palisade_writer = uuid()";
 
     private final AtomicBoolean hasLookedForGaps = new AtomicBoolean();
 
@@ -70,7 +70,7 @@ final class MysqlStore extends Store {
     @Override
     boolean restoreSession(Connection db) {
         try {
-            execute(db, RESTORE_TIMEOUT);
+            execute(db, RESTORE_SESSION);
             return true;
         } catch (SQLException | RuntimeException brokenOrBusy) {
             return false;

@@ -196,15 +196,31 @@ fn a_slow_cluster_loses_no_lock_in_a_failover() {
 }
 
 /// Plays each pattern at least once. Further seeds repeat the patterns with other timings.
-#[test]
-fn a_connected_majority_grants_in_every_pattern_of_cut_links() {
+fn seeds_for(patterns: &[Cuts]) -> Vec<u64> {
     let mut seeds = seeds(&[]);
     if number_from_env("PALISADE_SIM_SEED").is_none() {
-        let patterns = Cuts::all().len() as u64;
+        let patterns = patterns.len() as u64;
         seeds.retain(|seed| *seed >= patterns);
         seeds.extend(0..patterns);
     }
+    seeds
+}
+
+#[test]
+fn a_connected_majority_grants_in_every_pattern_of_cut_links() {
+    let seeds = seeds_for(&Cuts::all());
     check_all("a_connected_majority_grants_in_every_pattern_of_cut_links", Scenario::partition, &seeds, &[]);
+}
+
+/// Slow runs take long, so by default this plays only the patterns that need an election. `.ci/run random` plays them all.
+#[test]
+fn a_distant_majority_grants_in_every_partition() {
+    let patterns = Cuts::with_a_majority();
+    let mut seeds = seeds_for(&patterns);
+    if number_from_env("PALISADE_SIM_SEEDS").or(number_from_env("PALISADE_SIM_SEED")).is_none() {
+        seeds.retain(|seed| patterns[*seed as usize % patterns.len()].needs_election());
+    }
+    check_all("a_distant_majority_grants_in_every_partition", Scenario::slow_partition, &seeds, &[]);
 }
 
 #[test]

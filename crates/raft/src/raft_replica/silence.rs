@@ -1,7 +1,7 @@
 //! Makes a leader without a majority fall silent, so that the followers which it still reaches can vote for another one.
 //!
 //! Each heartbeat keeps a follower from voting. If the leader reaches one follower of a connected majority, that majority would
-//! never elect. So the leader sends no heartbeats for an election timeout, then tries again for as long, and so on.
+//! never elect. So the leader sends no heartbeats for as long as an election takes, then tries again, and so on.
 //!
 //! openraft's `quorum_loss_probe_interval` does the same as soon as the leader's lease ends. Then a pause of a third of a second, or
 //! a slow link, would cost an election. This module waits until the leader refuses requests anyway.
@@ -52,11 +52,17 @@ impl Silence {
             sleep(self.timeouts.election_min).await;
             if self.quorum_age() >= timeout {
                 self.set_silent(true);
-                sleep(timeout).await;
+                sleep(self.length()).await;
                 self.set_silent(false);
                 wait = timeout;
             }
         }
+    }
+
+    /// Returns how long a follower may need to leave this leader: its lease, its random wait, and a round trip each for the
+    /// pre-votes and the votes. A round trip can take almost `election_min`, and a heartbeat during it would cancel the election.
+    fn length(&self) -> Duration {
+        (self.timeouts.election_max + self.timeouts.election_min) * 2
     }
 
     fn quorum_age(&self) -> Duration {

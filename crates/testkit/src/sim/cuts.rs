@@ -44,6 +44,11 @@ impl Cuts {
             .concat()
     }
 
+    /// Returns the patterns in which grants must continue.
+    pub fn with_a_majority() -> Vec<Self> {
+        Self::all().into_iter().filter(|cuts| cuts.leaves_a_majority()).collect()
+    }
+
     /// `links` has the bits of each link that can be cut.
     fn every(voters: usize, learners: usize, links: Vec<u32>) -> Vec<Self> {
         let orders = permutations(&Vec::from_iter(1..voters));
@@ -78,6 +83,11 @@ impl Cuts {
     /// A call needs both directions.
     pub(crate) fn separates(self, a: usize, b: usize) -> bool {
         self.loses(a, b) || self.loses(b, a)
+    }
+
+    /// Returns whether the leader no longer reaches a majority of the voters.
+    pub fn needs_election(self) -> bool {
+        (0..self.voters).filter(|voter| !self.separates(0, *voter)).count() * 2 <= self.voters
     }
 
     /// Returns whether a majority of the voters all reach each other directly.

@@ -3,7 +3,7 @@
 //! If a majority of the voters all reach each other, this checks:
 //!
 //! - A client that knows all nodes gets a grant in time, at whichever node it begins.
-//! - A holder with the default TTL keeps its lock, at whichever node it is.
+//! - A holder with the default TTL keeps its lock, at whichever node it is. In a slow cluster, its TTL is longer.
 //! - The status has at most one leader, and names exactly the links that are cut.
 //!
 //! Otherwise only safety must hold. Clients with short leases compete for locks, and grants must continue once the links are back.
@@ -19,12 +19,13 @@ use palisade_proto::v1::get_status_response::State;
 use palisade_proto::v1::lock_service_client::LockServiceClient;
 use palisade_proto::v1::node::Role;
 use palisade_proto::v1::{GetStatusRequest, GetStatusResponse};
+use palisade_server::Timing;
 use tokio::time::{sleep, timeout};
 
 use super::cuts::Cuts;
 use super::machine::{Outcome, Sim, now};
 use super::node::{client_address, name, number};
-use super::nodes::{MachineAction, Nodes};
+use super::nodes::{FSYNC, MachineAction, Nodes};
 use super::workload::{self, Actor};
 use super::world::World;
 
@@ -38,6 +39,8 @@ const STATUS_WAIT: Duration = Duration::from_secs(10);
 const OUTAGE: Duration = Duration::from_secs(3);
 /// After an outage, grants must continue within this time.
 const RECOVERY_WAIT: Duration = Duration::from_secs(10);
+/// In a slow cluster, each wait also allows for this many round trips and flushes: for handshakes, votes and commits.
+const SLOW_STEPS: u32 = 10;
 const POLL: Duration = Duration::from_millis(100);
 
 struct Partition {
@@ -53,6 +56,7 @@ struct Holder {
 }
 
 pub(crate) fn start(sim: &mut Sim, world: &World, nodes: &Nodes, cuts: Cuts) {
+    slow_down(world, nodes, cuts.nodes());
     for learner in cuts.voters..cuts.nodes() {
         nodes.enqueue(learner, MachineAction::Start { join: (0..cuts.voters).collect() });
     }
@@ -62,7 +66,30 @@ pub(crate) fn start(sim: &mut Sim, world: &World, nodes: &Nodes, cuts: Cuts) {
     Actor::start(sim, world, "prober", |actor| Partition { actor, cuts }.check());
 }
 
+fn slow_down(world: &World, nodes: &Nodes, count: usize) {
+    let slowness = world.scenario.slowness;
+    for node in 0..count {
+        nodes.disk(node).set_flush_time(FSYNC + slowness.flush);
+    }
+    world.network.slow_down(move |route| match number(&route.from).and(number(&route.to)) {
+        Some(_) => (slowness.round_trip / 2, slowness.bytes_per_second),
+        None => (Duration::ZERO, None),
+    });
+}
+
 impl Partition {
+    /// Lengthens a wait that was chosen for fast links and the default timeouts.
+    fn stretch(&self, wait: Duration) -> Duration {
+        let scenario = self.actor.world.scenario;
+        let factor = scenario.timing.election_max.div_duration_f64(Timing::default().election_max);
+        wait.mul_f64(factor) + (scenario.slowness.round_trip + scenario.slowness.flush) * SLOW_STEPS
+    }
+
+    /// A lease survives an outage of half its TTL.
+    fn ttl(&self) -> Duration {
+        Duration::from_millis(TTL_DEFAULT.0).max(self.stretch(GRANT_WAIT) * 2)
+    }
+
     async fn check(self) -> Outcome {
         self.wait_until_healthy().await;
         if self.cuts.leaves_a_majority() {
@@ -80,7 +107,7 @@ impl Partition {
         sleep(self.actor.dice.millis(0, 1_000)).await;
         let positions = self.cut().await?;
         let grants = async {
-            let status_at = now() + STATUS_WAIT;
+            let status_at = now() + self.stretch(STATUS_WAIT);
             let of_holders = holders.iter().map(|holder| self.demand_grant_for(holder));
             try_join(try_join_all(of_holders), self.demand_new_grants()).await?;
             sleep((status_at - LATER).saturating_sub(now())).await;
@@ -88,7 +115,9 @@ impl Partition {
             sleep(status_at.saturating_sub(now())).await;
             try_join_all((0..self.cuts.nodes()).map(|node| self.check_status(node, &positions))).await
         };
-        try_join(grants, try_join_all(holders.iter().map(keeps_lock))).await.map(drop)
+        try_join(grants, try_join_all(holders.iter().map(|holder| keeps_lock(holder, self.ttl()))))
+            .await
+            .map(drop)
     }
 
     async fn wait_until_healthy(&self) {
@@ -120,7 +149,9 @@ impl Partition {
     /// Returns the settings of a client that knows all nodes, and begins at this one.
     fn config(&self, first: usize) -> ClientConfig {
         let count = self.cuts.nodes();
-        ClientConfig::new((first..first + count).map(|node| client_address(node % count)))
+        let mut config = ClientConfig::new((first..first + count).map(|node| client_address(node % count)));
+        config.ttl = self.ttl();
+        config
     }
 
     /// The client doesn't move to the leader, so that each node has one when the links are cut.
@@ -153,6 +184,7 @@ impl Partition {
 
     async fn within(&self, wait: Duration, who: &str, grant: impl Future<Output = Outcome>) -> Outcome {
         let began = now();
+        let wait = self.stretch(wait);
         timeout(wait, grant)
             .await
             .map_err(|_| format!("{who} got no grant within {wait:?} from {began:?}"))??;
@@ -195,8 +227,8 @@ impl Partition {
     }
 }
 
-async fn keeps_lock(holder: &Holder) -> Outcome {
-    match timeout(Duration::from_millis(TTL_DEFAULT.0), holder.guard.suspended()).await {
+async fn keeps_lock(holder: &Holder, ttl: Duration) -> Outcome {
+    match timeout(ttl, holder.guard.suspended()).await {
         Ok(_) => Err(format!("the holder at {} has lost its lock", name(holder.node)).into()),
         Err(_) => Ok(()),
     }

@@ -13,6 +13,8 @@ const FASTEST_CLOCK: f64 = 1.0049;
 
 /// The number of cases of [`Scenario::slow`].
 pub const SLOW_CASES: u64 = 6;
+/// The case with the longest round trip.
+const DISTANT_CASE: u64 = 4;
 
 /// What a run adds to the usual times. A round trip usually takes 10 to 20 ms, and a flush 2 ms.
 #[derive(Clone, Copy, Debug, Default)]
@@ -129,7 +131,7 @@ impl Scenario {
             1 => (Slowness::new(ms(0), ms(125)), Timing::default()),
             2 => (Slowness::new(ms(65), ms(60)), Timing::default()),
             3 => (Slowness { bytes_per_second: Some(100_000), ..Slowness::default() }, Timing::default()),
-            4 => (Slowness::new(ms(285), ms(0)), with(400, 600)),
+            DISTANT_CASE => (Slowness::new(ms(285), ms(0)), with(400, 600)),
             _ => (Slowness::new(ms(0), ms(400)), with(700, 1_050)),
         };
         Self {
@@ -159,6 +161,23 @@ impl Scenario {
             fault_time: Duration::ZERO,
             recovery_time: Duration::from_secs(6),
             ..Self::new(seed)
+        }
+    }
+
+    /// Returns a [`Scenario::partition`] that leaves a connected majority, with the links, disks and timeouts of a
+    /// [`Scenario::slow`]. The first pass through the patterns has the most distant voters, and later passes have the other cases.
+    pub fn slow_partition(seed: u64) -> Self {
+        let patterns = Cuts::with_a_majority();
+        let count = patterns.len() as u64;
+        let cuts = patterns[(seed % count) as usize];
+        let Self { timing, slowness, .. } = Self::slow(DISTANT_CASE + seed / count);
+        Self {
+            nodes: cuts.voters,
+            cuts: Some(cuts),
+            timing,
+            slowness,
+            recovery_time: Duration::from_secs(60),
+            ..Self::partition(seed)
         }
     }
 

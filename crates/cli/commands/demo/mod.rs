@@ -10,6 +10,7 @@
 //! `svg.rs` and `document.rs` turn it into text, a picture and JSON.
 
 mod document;
+mod leader;
 mod play;
 mod process;
 mod render;
@@ -21,13 +22,14 @@ use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, anyhow, bail};
 use clap::{Args, ValueEnum};
 use palisade_client::{Client, ClientConfig};
 use palisade_core::ids::LockName;
 use palisade_server::Node;
 use tokio::signal::unix::{SignalKind, signal};
 
+use self::leader::wait_for_leader;
 use self::play::RoundSetup;
 use self::story::{Fencing, Recording};
 use super::dev::nodes::{LocalOptions, start_nodes};
@@ -46,6 +48,8 @@ const LOCK: &str = "shard-7";
 const TTL_MAX: Duration = Duration::from_secs(60);
 /// Maximum of `--pause`.
 const PAUSE_MAX: Duration = Duration::from_secs(600);
+/// How long the cluster may take to elect a leader on a busy machine.
+const LEADER_WAIT: Duration = Duration::from_secs(60);
 /// Columns of the output if the width of the terminal is unknown.
 const DEFAULT_WIDTH: usize = 100;
 
@@ -200,9 +204,7 @@ impl Demo<'_> {
         context.write(&context_file).context("could not write the context for the workers")?;
         let overview = console::overview(&context, &addresses[0].0);
         let client = Client::new(ClientConfig::from_context(context))?;
-        let status = client.status(false).await?;
-        let (leader, term) = (status.leader, status.term);
-        ensure!(!leader.is_empty(), "the cluster has no leader");
+        let (leader, term) = wait_for_leader(LEADER_WAIT, async || Ok(client.status(false).await?)).await?;
         self.log(&format!("leader {leader} (term {term})"));
         let lock = LockName::new(LOCK).context("the lock name of the demo is invalid")?;
         let mut recording = Recording {

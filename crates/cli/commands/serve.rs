@@ -263,7 +263,24 @@ fn disable_huge_pages() {
     }
 }
 
+/// Keeps the node running after SIGHUP, which hooks send to servers after they rotate a log or renew a certificate. systemd would
+/// take that death for a clean exit, and leave the node stopped. On a terminal, the signal still ends the node.
+fn survive_hangups() -> std::io::Result<()> {
+    // Check now, because a terminal is already gone when its SIGHUP arrives.
+    if std::fs::File::open("/dev/tty").is_ok() {
+        return Ok(());
+    }
+    let mut hangups = signal(SignalKind::hangup())?;
+    tokio::spawn(async move {
+        while hangups.recv().await.is_some() {
+            tracing::info!("ignored SIGHUP; the node reloads its key and certificates automatically");
+        }
+    });
+    Ok(())
+}
+
 pub(crate) async fn run(arguments: &ServeArgs) -> Result<Exit, Failure> {
+    survive_hangups()?;
     disable_huge_pages();
     let config = arguments.config();
     if config.join.is_empty() && matches!(&config.members[..], [only] if only.name == arguments.name) {

@@ -14,6 +14,7 @@ mod elect;
 mod exec_child;
 mod failing_stderr;
 mod fence_command;
+mod hangup;
 mod lock_codes;
 mod lock_cron;
 mod lock_environment;

@@ -21,6 +21,11 @@ pub async fn reachable(address: &str) -> String {
     }
 }
 
+/// Returns the addresses of `host:port`. It takes as long as the system's resolver does.
+pub async fn resolve(address: &str) -> std::io::Result<Vec<SocketAddr>> {
+    Ok(tokio::net::lookup_host(reachable(address).await).await?.collect())
+}
+
 /// Returns the address of a host if only a module knows it.
 pub async fn host_from_modules(host: &str) -> Option<IpAddr> {
     if host.parse::<IpAddr>().is_ok() || !misses_modules("hosts") {

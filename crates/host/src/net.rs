@@ -7,9 +7,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-use crate::names::reachable;
+use crate::names::{reachable, resolve};
 
 /// Maximum number of connections that wait in the kernel until they are accepted. If this queue is full, the kernel
 /// drops a connection attempt, and the client's TCP repeats it only after 1 s.
@@ -53,7 +53,7 @@ impl Net for TcpNet {
         Box::pin(async move {
             // A host name can have several addresses. Use the first one that can be bound.
             let mut listener: io::Result<TcpListener> = Err(io::ErrorKind::AddrNotAvailable.into());
-            for address in lookup_host(reachable(address).await).await? {
+            for address in resolve(address).await? {
                 listener = listener.or_else(|_| bind(address));
             }
             Ok(Box::new(listener?) as Box<dyn Listener>)

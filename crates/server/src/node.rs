@@ -4,7 +4,6 @@
 //! state that all tasks share. It then starts the servers for peers, clients and metrics. `Node::run_tasks` starts the background
 //! tasks. A task that finds a fatal problem reports a `Failure`, which `Node::failed` returns.
 
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,6 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use crate::api::grpc_health::GrpcHealth;
 use crate::api::{Api, compat, http};
 use crate::config::{ServerConfig, Storage};
 use crate::coordinator::Coordinator;
@@ -29,6 +29,8 @@ use crate::keyring::Keyring;
 use crate::leadership;
 use crate::lease_proposer;
 use crate::links;
+use crate::listen::{bound_address, listen};
+use crate::loopback;
 use crate::members;
 use crate::observer::ApplyObserver;
 use crate::overlaps;
@@ -211,9 +213,9 @@ impl Node {
         failed: FailureSender,
     ) -> Result<(), NodeError> {
         let api = Api::new(self.coordinator.clone(), self.router.clone());
-        let (health, health_service) = tonic_health::server::health_reporter();
+        let health = tonic_health::server::HealthReporter::new();
         let grpc = api.grpc().map_err(|why| NodeError::Descriptors(why.to_string()))?;
-        let grpc = grpc.add_service(health_service).into_axum_router();
+        let grpc = grpc.add_service(GrpcHealth::server(health.clone())).into_axum_router();
         let routes = http::routes(grpc, &api, compat::add_calls);
         let routes = port::protect(routes, &self.coordinator, self.client_address, http::error_format);
         let server = palisade_host::server_for_clients(CLIENT_KEEPALIVE)
@@ -260,6 +262,9 @@ impl Node {
         self.tasks.spawn(upgrade::run(coordinator.clone(), self.router.clone()));
         if !coordinator.config.insecure {
             self.tasks.spawn(overlaps::run(coordinator.clone()));
+        }
+        if self.peer_address.ip().is_loopback() {
+            self.tasks.spawn(loopback::run(coordinator.clone(), self.peer_address));
         }
         let audit = coordinator.audit.clone();
         self.tasks.spawn(async move { audit.run().await });
@@ -385,14 +390,4 @@ async fn report_failure(
     if let Err(why) = server.await {
         failed.send_replace(Some(Failure::Listener(format!("{what}: {why}"))));
     }
-}
-
-async fn listen(host: &Host, address: &str) -> Result<Box<dyn palisade_host::Listener>, NodeError> {
-    let listener = host.net.listen(address).await;
-    listener.map_err(|source| NodeError::Listen { address: address.to_owned(), source })
-}
-
-/// Converts the result of a listener's `local_addr`. `address` is the configured address, for the error message.
-fn bound_address(address: &str, found: io::Result<SocketAddr>) -> Result<SocketAddr, NodeError> {
-    found.map_err(|source| NodeError::Listen { address: address.to_owned(), source })
 }

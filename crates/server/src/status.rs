@@ -305,6 +305,7 @@ fn local_survey(coordinator: &Coordinator, router: &Router, members: &[(NodeId, 
         is_insecure: coordinator.config.insecure,
         timing: coordinator.config.timing,
         obstacle: coordinator.vitals.obstacle.lock().clone(),
+        loopback: coordinator.vitals.loopback.lock().clone(),
     }
 }
 

@@ -22,6 +22,8 @@ pub(crate) struct Vitals {
     pub(crate) storage: Mutex<StorageChecks>,
     /// What this node waits for before it can join or create its cluster.
     pub(crate) obstacle: Mutex<Option<Obstacle>>,
+    /// Describes the peer port if it listens on loopback while other members don't (`loopback.rs`).
+    pub(crate) loopback: Mutex<Option<String>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

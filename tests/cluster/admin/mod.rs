@@ -4,6 +4,7 @@ mod backup;
 mod clients;
 mod data_directory;
 mod joining;
+mod loopback;
 mod lost_quorum;
 mod settings;
 mod status;

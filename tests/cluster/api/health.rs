@@ -90,3 +90,16 @@ async fn a_node_serves_health_metrics_and_public_keys() {
     hold(&again, "another").await.release().await.unwrap();
     client.close().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_health_watch_reports_an_unknown_service() {
+    let live = Live::start(1).await;
+    wait_for_health(&live, 0, ServingStatus::Serving).await;
+    let mut client = HealthClient::new(live.channel(0));
+    let request = |service: &str| HealthCheckRequest { service: service.to_owned() };
+    for (service, expected) in [("", ServingStatus::Serving), ("other", ServingStatus::ServiceUnknown)] {
+        let mut updates = client.watch(request(service)).await.unwrap().into_inner();
+        assert_eq!(updates.message().await.unwrap().unwrap().status(), expected);
+    }
+    assert_eq!(client.check(request("other")).await.unwrap_err().code(), tonic::Code::NotFound);
+}

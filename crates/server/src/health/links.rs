@@ -10,7 +10,20 @@ const UPTIME_MIN_S: u64 = 3;
 pub(super) const CHECK_LINKS: &str =
     "Check the firewall, the MTU and the bandwidth between their peer ports.";
 
+pub(crate) const LISTEN_BEYOND_LOOPBACK: &str = "Unless a proxy forwards to that port, other machines cannot reach this node. \
+    Set --peer-listen to this machine's IP address or to 0.0.0.0:PORT. A host name can resolve to loopback through /etc/hosts.";
+
 impl Survey {
+    /// Reports a peer port on loopback only if this node shows signs of being unreachable, because a proxy may forward to it.
+    pub(super) fn loopback_problem(&self) -> Option<Problem> {
+        let text = self.loopback.clone()?;
+        let own = self.reachable().find(|member| member.node.name == self.own_name)?;
+        let is_reached = self.voting().any(|voter| voter.report.reached.contains(&own.node.id));
+        let is_missed = self.voting().any(|voter| voter.report.unreached.contains(&own.node.id));
+        (!is_reached && (is_missed || !own.node.ready))
+            .then(|| Code::PeerLoopback.of_member(own, text, LISTEN_BEYOND_LOOPBACK))
+    }
+
     /// A voter that is down has its own problem, so the links to it aren't reported.
     pub(super) fn broken_links(&self, from: &Member) -> Option<Problem> {
         let runs = |to: &Member| to.node.uptime_s >= UPTIME_MIN_S || self.is_only_cut_off(to);

@@ -22,6 +22,7 @@ use palisade_proto::v1::node::Role;
 use palisade_proto::v1::problem::{Severity, Topic};
 use palisade_proto::v1::{self, Problem};
 
+pub(crate) use self::links::LISTEN_BEYOND_LOOPBACK;
 use crate::timing::Timing;
 use crate::vitals::Obstacle;
 
@@ -54,6 +55,7 @@ codes! {
     VoterUnreachable: "voter_unreachable", Members, Failure;
     VoterBehind: "voter_behind", Members, Failure;
     LinkBroken: "link_broken", Members, Failure;
+    PeerLoopback: "peer_loopback", Members, Failure;
     SlowLink: "slow_link", Members, Failure;
     ChangingVoters: "changing_voters", Members, Warning;
     LearnerUnreachable: "learner_unreachable", Members, Warning;
@@ -117,6 +119,8 @@ pub(crate) struct Survey {
     pub(crate) timing: Timing,
     /// What this node waits for before it can join or create its cluster.
     pub(crate) obstacle: Option<Obstacle>,
+    /// Describes this node's peer port if it listens on loopback while other members don't.
+    pub(crate) loopback: Option<String>,
 }
 
 /// The response of one member. If it is unreachable, only its name, ID and addresses are known, and whether it is a voter.
@@ -180,6 +184,7 @@ impl Survey {
     /// Returns all problems. Unless the cluster is healthy, the first one is the reason.
     pub(crate) fn problems(&self) -> Vec<Problem> {
         let mut problems = self.member_problems();
+        problems.extend(self.loopback_problem());
         problems.extend(self.missing_data());
         problems.extend(self.election_problems());
         problems.extend(self.version_problem());

@@ -300,3 +300,13 @@ fn a_majority_that_waits_for_its_disks_is_an_outage() {
     }
     assert!(survey.problems()[0].text.starts_with("n2 waits for its disk. n3 waits for room"));
 }
+
+#[test]
+fn loopback_is_a_problem_only_if_no_peer_gets_through() {
+    let mut survey = Survey { own_name: "n2".to_owned(), loopback: Some(String::new()), ..cluster(3, 0) };
+    expect(&survey, State::Healthy, &[]);
+    survey.members[1].node.ready = false;
+    expect(&survey, State::Degraded, &["voter_behind n2", "peer_loopback n2"]);
+    survey.members[0].report.reached = vec![2];
+    expect(&survey, State::Degraded, &["voter_behind n2"]);
+}

@@ -39,7 +39,8 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// After this time without a message, a node has lost contact with the cluster, and a leader regards a follower as silent.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
-const START_ALL: &str = "Start all nodes of --members, and check that they reach each other's peer ports.";
+const START_ALL: &str = "Start all nodes of --members, and check that they reach each other's peer ports. \
+    If a running node refuses connections, check its log and its --peer-listen.";
 const START_MAJORITY: &str = "Start a majority of the voters with their data, and check that they reach each other's peer ports. \
     If that data is gone for good: palisade help lost-quorum";
 const START_WITHOUT_JOIN: &str = "If the cluster exists, start its nodes with their data. To create a new one, including for a restore, \

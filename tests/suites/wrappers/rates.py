@@ -11,7 +11,7 @@ import databases
 from actors import LANGUAGES, Actor
 from cluster import Cluster, free_port
 from program import Program, new_name
-from stores import Postgres
+from stores import Mysql, Postgres
 
 CONNECTIONS = 4
 REQUESTS = 12
@@ -42,10 +42,20 @@ def new_store(port):
     return store
 
 
+def new_mariadb_store(port):
+    store = Mysql(port)
+    for table, prefix, rows in (("accounts", "a", 100_000), ("tellers", "t", 100), ("branches", "b", 10)):
+        store.sql(f"CREATE TABLE pgbench_{table} ({prefix}id int PRIMARY KEY, {prefix}balance int)")
+        store.sql(f"INSERT INTO pgbench_{table} SELECT seq, 0 FROM seq_1_to_{rows}")
+    store.sql("CREATE TABLE pgbench_history (tid int, bid int, aid int, delta int, mtime datetime)")
+    return store
+
+
 def rate(program, seconds, load):
+    began = time.monotonic()
     result = program.actor.do("bench", **{"holds": [None], "plain": False} | load, connections=CONNECTIONS, seconds=seconds)
     assert result["errors"] == 0
-    return result["transactions"] / seconds
+    return result["transactions"] / (time.monotonic() - began)
 
 
 def compare(program, rounds, seconds):
@@ -96,7 +106,7 @@ def compare_pools(small, large, rounds):
 
 def measure(language, port, environment, arguments):
     with (
-        contextlib.closing(new_store(port)) as store,
+        contextlib.closing(new_mariadb_store(port) if arguments.mariadb else new_store(port)) as store,
         Actor(language, environment) as actor,
         Actor(language, environment, release=arguments.against) as other,
     ):
@@ -111,14 +121,17 @@ def measure(language, port, environment, arguments):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=10)
-    parser.add_argument("--seconds", type=int, default=1, help="length of each run")
+    parser.add_argument("--seconds", type=float, default=1, help="length of each run")
     parser.add_argument("--against", metavar="COMMIT", help="only compare TPC-B in a fenced scope with the clients of this release")
+    parser.add_argument("--mariadb", action="store_true", help="with --against, use MariaDB instead of PostgreSQL")
     parser.add_argument("languages", nargs="*", default=LANGUAGES)
     arguments = parser.parse_args()
-    postgres = free_port()
-    with Cluster(size=1) as cluster, databases.postgres_on_port(postgres):
+    if arguments.mariadb and not arguments.against:
+        parser.error("--mariadb needs --against")
+    port = free_port()
+    with Cluster(size=1) as cluster, databases.mysql(port) if arguments.mariadb else databases.postgres_on_port(port):
         for language in arguments.languages:
-            measure(language, postgres, cluster.environment, arguments)
+            measure(language, port, cluster.environment, arguments)
 
 
 if __name__ == "__main__":

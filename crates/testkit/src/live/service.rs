@@ -1,8 +1,10 @@
 //! Runs the example `fenced_service` as a process. This HTTP and gRPC service stores orders, and rejects writes with a stale
 //! token.
 
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::atomic::{AtomicU16, Ordering};
 
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
@@ -24,6 +26,15 @@ pub struct Service {
 /// Starts the service again and again, and writes the process ID of the current one to a file.
 const RESTART_LOOP: &str = r#"pid=$1; shift; while :; do "$@" & echo $! > "$pid"; wait $!; done"#;
 
+/// Returns a free port that no other service of this process gets. The system could assign one port twice, because it is free while
+/// its service starts or restarts, and a test would then write to another test's service.
+fn unused_port(host: &str) -> u16 {
+    // This is above the nodes' ports, and below those that the system assigns.
+    static NEXT: AtomicU16 = AtomicU16::new(20_000);
+    let mut ports = std::iter::repeat_with(|| NEXT.fetch_add(1, Ordering::Relaxed)).take(1_000);
+    ports.find(|port| TcpListener::bind((host, *port)).is_ok()).expect("a free port")
+}
+
 impl Service {
     /// Starts the service. It stores its orders in the file `data`, protected by `lock`. `more` are further flags.
     pub async fn start(live: &Live, lock: &str, data: &Path, more: &[&str]) -> Self {
@@ -31,7 +42,7 @@ impl Service {
         // restarts.
         let [_, _, high, low] = std::process::id().to_be_bytes();
         let listen = format!("127.42.{high}.{low}");
-        let port = std::net::TcpListener::bind((listen.as_str(), 0)).unwrap().local_addr().unwrap().port();
+        let port = unused_port(&listen);
         let address = format!("{listen}:{port}");
         let pid = data.with_extension("pid");
         let mut command = Command::new("sh");

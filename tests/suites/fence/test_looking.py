@@ -83,11 +83,11 @@ def test_fsync_off_must_be_accepted_once(cluster):
             site.must("fence", "status")
 
 
-@pytest.mark.parametrize("lost", ["marks", "rules"])
-def test_fence_can_be_removed_after_a_table_of_it_is_lost(site, lost):
+@pytest.mark.parametrize(("lost", "contents"), [("marks", "high-water marks"), ("rules", "rules")])
+def test_fence_can_be_removed_after_a_table_of_it_is_lost(site, lost, contents):
     site.protect()
     site.sql(f"DROP TABLE palisade.palisade_{lost} CASCADE; CREATE TABLE more ()")
-    assert f"could not read the {lost}" in site.status()["problems"][0]
+    assert f"could not read the {contents}" in site.status()["problems"][0]
     site.must("fence", "unprotect", "orders")
     site.sql(WRITE)
     site.must("fence", "uninstall", "--yes")

@@ -211,12 +211,3 @@ def test_hold_lost_during_a_scope_of_its_worker_counts(engine, cluster, client, 
             break_lock(cluster, held)
         (tmp_path / "go").touch()
     assert isinstance(result.exception(), palisade_locks.LockLost)
-
-
-def test_pool_created_in_a_lost_scope_serves_other_callers(engine, cluster, client, name):
-    with pytest.raises(palisade_locks.LockLost), client.lock(name) as held, fence.attach(engine, held):
-        pool = ThreadPool(1)
-        break_lock(cluster, held)
-    with pool:
-        pool.apply_async(write, [engine], callback=lambda _: write(engine)).get(30)
-    assert count(engine) == 2

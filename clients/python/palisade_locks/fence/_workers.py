@@ -124,28 +124,18 @@ def _pass_on_to_pool(name: str) -> None:
 
     @functools.wraps(original)
     def call(pool: Pool, /, *arguments: Any, **named: Any) -> Any:
-        attachments = _dispatched()
-        if not attachments and not _may_have_inherited(pool):
+        if not current():
             return original(pool, *arguments, **named)
-
-        def in_thread(work: Callable[..., Any]) -> Callable[..., Any]:
-            return functools.partial(run_with, attachments, work)
-
         bound = signature.bind(pool, *arguments, **named)
         given = bound.arguments
-        given["func"] = (in_thread if isinstance(pool, ThreadPool) else for_process)(given["func"])
+        given["func"] = (_bound if isinstance(pool, ThreadPool) else for_process)(given["func"])
         # The pool's own threads run the callbacks, and read the input of `imap`.
-        given |= {key: in_thread(given[key]) for key in ("callback", "error_callback") if given.get(key)}
+        given |= {key: _bound(given[key]) for key in ("callback", "error_callback") if given.get(key)}
         if name.startswith("imap"):
-            given["iterable"] = _items(attachments, given["iterable"])
+            given["iterable"] = _items(_dispatched(), given["iterable"])
         return original(*bound.args, **bound.kwargs)
 
     _patches.POOL.install(Pool, name, call)
-
-
-def _may_have_inherited(pool: Pool) -> bool:
-    """Returns whether the pool's threads may have started in a scope. A caller without holds must then replace theirs."""
-    return "run" in vars(getattr(pool, "_result_handler", pool))
 
 
 def _items(attachments: tuple[Attachment, ...], iterable: Iterable[object]) -> Iterator[object]:

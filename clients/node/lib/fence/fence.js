@@ -132,7 +132,9 @@ export class Fence {
     checkWork("attach", work);
     const grant = this.#grantOf(hold);
     // A job that schedules its next run inside its scope would otherwise collect holds, and each statement looks at all of them.
-    const enclosing = currentBlocks()?.filter((outer) => outer.fence.#identity !== this.#identity || !replaces(grant, outer.grant));
+    const enclosing = currentBlocks()?.filter((outer) =>
+      outer.fence.#identity !== this.#identity || !replaces(grant, outer.grant)
+    );
     return await inBlocks([{ fence: this, grant }, ...enclosing ?? []], work);
   }
 

@@ -8,7 +8,7 @@ use palisade_proto::v1::event::Event as Kind;
 use palisade_proto::v1::request::Op;
 use palisade_proto::v1::response::Result as ResponseBody;
 use palisade_testkit::live::{
-    Live, RawSession, Received, WAIT, WAIT_TIMEOUT, acquire, open_session, release,
+    Live, Raw, RawSession, Received, WAIT, WAIT_TIMEOUT, acquire, open_session, release, soon,
 };
 
 /// Number of sessions on the stream.
@@ -30,6 +30,31 @@ async fn open_sessions(live: &Live, node: usize, count: usize) -> Vec<RawSession
     sessions
 }
 
+/// Binds the sessions with one frame. On a busy machine, that can exceed a principal's share of the leader's time, so this retries
+/// the refused ones, as a client would.
+async fn bind_all(raw: &mut Raw, sessions: &[RawSession]) {
+    let bind = |session: &RawSession| Op::Bind(v1::BindRequest { key: session.key.clone() });
+    let mut unbound = Vec::from_iter(sessions);
+    while !unbound.is_empty() {
+        let requests: Vec<_> = unbound.iter().map(|session| raw.request(session.id, bind(session))).collect();
+        let count = requests.len();
+        raw.send(v1::ClientFrame { requests, ..v1::ClientFrame::default() }).await;
+        for _ in 0..count {
+            let response = raw
+                .find("a bind is answered", |seen| match seen {
+                    Received::Response(response) => Some(response.clone()),
+                    Received::Event(_) | Received::Renewed(_) | Received::Leader(_) => None,
+                })
+                .await;
+            match &response.result {
+                Some(ResponseBody::Bind(_)) => unbound.retain(|session| session.id != response.session),
+                Some(ResponseBody::Error(error)) if error.name == "OVERLOADED" => {}
+                _ => panic!("{response:?}"),
+            }
+        }
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_frame_renews_every_session_of_a_stream() {
     let live = Live::start(3).await;
@@ -37,19 +62,7 @@ async fn one_frame_renews_every_session_of_a_stream() {
     let node = live.followers().await[0];
     let sessions = open_sessions(&live, node, SESSIONS).await;
     let mut raw = live.raw(node).await;
-    let bind = |session: &RawSession| Op::Bind(v1::BindRequest { key: session.key.clone() });
-    let requests: Vec<_> = sessions.iter().map(|session| raw.request(session.id, bind(session))).collect();
-    raw.send(v1::ClientFrame { requests, ..v1::ClientFrame::default() }).await;
-    for _ in &sessions {
-        raw.find("all are bound", |seen| match seen {
-            Received::Response(response) => {
-                assert!(matches!(response.result, Some(ResponseBody::Bind(_))), "{response:?}");
-                Some(())
-            }
-            Received::Event(_) | Received::Renewed(_) | Received::Leader(_) => None,
-        })
-        .await;
-    }
+    soon("all are bound", bind_all(&mut raw, &sessions)).await;
 
     let ids: Vec<u64> = sessions.iter().map(|session| session.id).collect();
     let renewed = raw.renew(1, &ids).await;

@@ -17,7 +17,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use palisade_testkit::sim::{Cuts, Report, SLOW_CASES, Scenario, crash_storage, now, run};
+use palisade_testkit::sim::{Cuts, DNS_CASES, Report, SLOW_CASES, Scenario, crash_storage, now, run};
 use parking_lot::Mutex;
 use tempfile::TempDir;
 use tracing_subscriber::fmt::format::Writer;
@@ -186,12 +186,35 @@ fn a_majority_makes_progress_despite_lasting_faults() {
     );
 }
 
+/// Plays each case once, unless the environment chooses the seeds.
+fn seeds_for_cases(cases: u64) -> Vec<u64> {
+    match number_from_env("PALISADE_SIM_SEEDS").or(number_from_env("PALISADE_SIM_SEED")) {
+        Some(_) => seeds(&[]),
+        None => (0..cases).collect(),
+    }
+}
+
+#[test]
+fn slow_failed_or_changing_dns_takes_nothing_away() {
+    check_all(
+        "slow_failed_or_changing_dns_takes_nothing_away",
+        Scenario::dns,
+        &seeds_for_cases(DNS_CASES),
+        &[],
+    );
+}
+
+/// Each run replicates megabytes, so even a long search plays only a few seeds.
+#[test]
+fn a_lagging_follower_does_not_prevent_an_election() {
+    let mut seeds = seeds_for_cases(1);
+    seeds.truncate(20);
+    check_all("a_lagging_follower_does_not_prevent_an_election", Scenario::lagging, &seeds, &[]);
+}
+
 #[test]
 fn a_slow_cluster_loses_no_lock_in_a_failover() {
-    let mut seeds = seeds(&[]);
-    if number_from_env("PALISADE_SIM_SEEDS").or(number_from_env("PALISADE_SIM_SEED")).is_none() {
-        seeds = (0..SLOW_CASES).collect();
-    }
+    let seeds = seeds_for_cases(SLOW_CASES);
     check_all("a_slow_cluster_loses_no_lock_in_a_failover", Scenario::slow, &seeds, &["told: renewed"]);
 }
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use palisade_client::Context;
 use palisade_core::ids::{LockName, WallTime};
+use palisade_host::Host;
 use palisade_host::{Clock, SystemClock};
-use palisade_host::{Net, TcpNet};
 use tokio::time::timeout;
 
 /// A timeline shows this many milliseconds before its first event and after its last one.
@@ -29,7 +29,8 @@ pub(crate) fn overview(context: &Context, endpoint: &str) -> String {
 /// has no endpoints.
 pub(crate) async fn find_overview(context: &Context) -> Option<String> {
     for endpoint in &context.endpoints {
-        if let Ok(Ok(_)) = timeout(CONNECT_TIMEOUT, TcpNet.connect(host_and_port(endpoint))).await {
+        if let Ok(Ok(_)) = timeout(CONNECT_TIMEOUT, Host::system().net.connect(host_and_port(endpoint))).await
+        {
             return Some(overview(context, endpoint));
         }
     }

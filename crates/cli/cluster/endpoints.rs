@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use palisade_client::Client;
-use palisade_host::names::reachable;
-use tokio::net::{TcpStream, lookup_host};
+use palisade_host::Host;
+use palisade_host::dns::{Freshness, resolve};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
@@ -52,13 +52,13 @@ pub(crate) async fn check_reachable(globals: &Globals) -> Result<(), Failure> {
 /// Opens one connection. An error of `None` means that the node didn't answer within `limit`.
 async fn probe(endpoint: &str, limit: Duration) -> Result<(), Option<io::Error>> {
     let began = Instant::now();
-    let lookup = async { lookup_host(reachable(endpoint).await).await.map(Vec::from_iter) };
-    let Ok(addresses) = timeout(limit, lookup).await else {
+    let net = Host::system().net;
+    let Ok(resolved) = timeout(limit, resolve(&net, endpoint, Freshness::Remembered)).await else {
         return Err(Some(io::Error::other(format!("DNS didn't answer within {}", span(limit)))));
     };
-    let addresses = addresses?;
+    let resolved = resolved?;
     let rest = limit.saturating_sub(began.elapsed());
-    timeout(rest, TcpStream::connect(addresses.as_slice())).await.map_err(|_| None)??;
+    timeout(rest, resolved.net.connect(endpoint)).await.map_err(|_| None)??;
     Ok(())
 }
 

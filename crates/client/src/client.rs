@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use palisade_core::ids::LockName;
-use palisade_host::{Host, boot_id};
+use palisade_host::{Host, boot_id, dns};
 use palisade_proto::convert::error::{ErrorName, error_of};
 use palisade_proto::v1;
 use palisade_proto::v1::request::Op;
@@ -289,7 +289,7 @@ impl Client {
     }
 
     /// Makes a unary call on a connection of its own. It tries the known nodes one after the other until a call succeeds. Each
-    /// node is tried once, unless a node has denied the call: see `DENIAL_PAUSE`.
+    /// node is tried once, unless a node has denied the call (see `DENIAL_PAUSE`), or its first DNS lookup is still running.
     pub(crate) async fn unary<T, F>(&self, request: impl Fn(Node) -> F) -> Result<T, CallError>
     where
         F: Future<Output = Result<tonic::Response<T>, Status>>,
@@ -301,24 +301,30 @@ impl Client {
         // because it helps more than that of a node that is simply down.
         let mut old_incarnation_error = None;
         let mut denials = Denials::default();
+        let net = &self.handle.host.net;
         loop {
+            let mut waits_for_dns = false;
             for endpoint in &settings.nodes.all() {
-                let call = settings.connector.call(&self.handle.host.net, endpoint, &request);
+                let is_unresolved = !dns::has_addresses(net, endpoint);
+                let call = settings.connector.call(net, endpoint, &request);
                 let status = match timeout_at(deadline.min(Instant::now() + UNARY_TIMEOUT), call).await {
                     Ok(Ok(response)) => return Ok(response),
                     Ok(Err(status)) => status,
-                    Err(_) => Status::unavailable("no response in time"),
+                    Err(_) => {
+                        waits_for_dns |= is_unresolved && dns::trouble(net, endpoint).is_some();
+                        Status::unavailable("no response in time")
+                    }
                 };
                 let no_key = error_of(&status).filter(|error| error.name == ErrorName::NoClusterKey.as_str());
                 if let Some(error) = no_key.or_else(|| denials.record_failure(&settings.connector, &status)) {
                     return Err(wire::call_error(error));
                 }
-                last_error = format!("{endpoint}: {}", status.message());
+                last_error = format!("{endpoint}: {}", dns::explain(net, endpoint, status.message()));
                 if status.code() == tonic::Code::FailedPrecondition {
                     old_incarnation_error = Some(last_error.clone());
                 }
             }
-            if !denials.has_any() || Instant::now() + DENIAL_PAUSE >= deadline {
+            if !(denials.has_any() || waits_for_dns) || Instant::now() + DENIAL_PAUSE >= deadline {
                 return Err(CallError::Unavailable { last: old_incarnation_error.unwrap_or(last_error) });
             }
             sleep(DENIAL_PAUSE).await;

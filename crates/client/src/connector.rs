@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use palisade_host::dns::{self, Freshness};
 use palisade_host::{SharedNet, channel};
 use palisade_proto::convert::error::{error_of, status_of};
 use palisade_proto::v1;
@@ -16,6 +17,7 @@ use palisade_proto::v1::lock_service_client::LockServiceClient;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
+use tonic::metadata::MetadataMap;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
@@ -35,6 +37,8 @@ const DENIED_MIN: Duration = Duration::from_millis(500);
 const RENEWAL_WAIT: Duration = Duration::from_secs(3);
 /// Maximum time to find out whether a port uses TLS.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// How often a new connection also refreshes the addresses of the other nodes.
+const PREFETCH_EVERY: Duration = Duration::from_secs(300);
 
 /// Connects to nodes with the current credentials. All calls and streams of a client share one connector.
 #[derive(Debug)]
@@ -60,8 +64,38 @@ impl Connector {
         }
     }
 
-    pub(crate) fn last_failure(&self) -> Option<String> {
-        self.last_failure.lock().clone()
+    pub(crate) fn last_failure(&self, net: &SharedNet) -> Option<String> {
+        let trouble = || self.nodes.all().iter().find_map(|node| Some(dns::trouble(net, node)?.text));
+        self.last_failure.lock().clone().or_else(trouble)
+    }
+
+    /// Looks up all known nodes in the background, because DNS may be down by the time that a failover needs them.
+    pub(crate) fn prefetch(&self, net: &SharedNet) {
+        for node in self.nodes.all() {
+            dns::prefetch(net, &node, PREFETCH_EVERY);
+        }
+    }
+
+    /// Returns the network and the credentials for a connection to `address`. Unless DNS has just confirmed where that leads,
+    /// another cluster may be there now, so the credentials then name this client's cluster.
+    async fn prepare(&self, net: &SharedNet, address: &str) -> Result<(SharedNet, Credentials), Status> {
+        self.prefetch(net);
+        let mut credentials = self.credentials.load();
+        let can_verify = credentials.has_tls() || self.nodes.token_base().is_some();
+        let needed = if can_verify { Freshness::Remembered } else { Freshness::Recent };
+        let resolved = dns::resolve(net, address, needed).await;
+        let resolved = resolved.map_err(|error| Status::unavailable(error.to_string()))?;
+        credentials.token_base = self.nodes.token_base().filter(|_| resolved.freshness != Freshness::Current);
+        Ok((resolved.net, credentials))
+    }
+
+    /// Records the token base in a response. Fails if it isn't the one that the call named, which early releases don't check.
+    fn check_cluster(&self, credentials: &Credentials, response: &MetadataMap) -> Result<(), Status> {
+        let found = palisade_proto::token_base_of(response);
+        if found != 0 && credentials.token_base.is_some_and(|expected| expected != found) {
+            return Err(Status::unavailable("the node at its last known address belongs to another cluster"));
+        }
+        self.nodes.record_token_base(found)
     }
 
     /// Makes one call on a new connection. The caller must set a timeout.
@@ -77,26 +111,27 @@ impl Connector {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let credentials = self.credentials.load();
-        let channel = channel(credentials.over(net.clone()), address, self.keepalive)
+        let (pinned, credentials) = self.prepare(net, address).await?;
+        let channel = channel(credentials.over(pinned.clone()), address, self.keepalive)
             .map_err(|error| Status::unavailable(error.to_string()))?;
         let status = match request(LockServiceClient::with_interceptor(channel, credentials.clone())).await {
             Ok(response) => {
-                self.nodes.record_token_base(palisade_proto::token_base_of(response.metadata()))?;
+                self.check_cluster(&credentials, response.metadata())?;
                 self.was_accepted.store(true, Ordering::Relaxed);
                 *self.last_failure.lock() = None;
                 return Ok(response.into_inner());
             }
             Err(status) => status,
         };
-        self.nodes.record_token_base(palisade_proto::token_base_of(status.metadata()))?;
-        let status = match self.explain_tls(net, address, &credentials, &status).await {
+        self.check_cluster(&credentials, status.metadata())?;
+        let status = match self.explain_tls(&pinned, address, &credentials, &status).await {
             Some(message) => {
                 status_of(&v1::Error { name: TLS_FAILED.to_owned(), message, ..v1::Error::default() })
             }
             None => status,
         };
-        *self.last_failure.lock() = Some(format!("{address}: {}", status.message()));
+        *self.last_failure.lock() =
+            Some(format!("{address}: {}", dns::explain(net, address, status.message())));
         Err(status)
     }
 

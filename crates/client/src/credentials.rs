@@ -16,6 +16,8 @@ use crate::context::{Context, ContextError, ContextInUse, read_text};
 pub(crate) struct Credentials {
     tls: Option<ClientTls>,
     authorization: Option<AsciiMetadataValue>,
+    /// If set, a node with another token base refuses the call.
+    pub(crate) token_base: Option<u64>,
 }
 
 impl Credentials {
@@ -34,6 +36,7 @@ impl Credentials {
         Ok(Self {
             tls: tls.transpose().map_err(invalid)?,
             authorization: context.access_token()?.as_deref().map(bearer).transpose()?,
+            token_base: None,
         })
     }
 
@@ -54,6 +57,9 @@ impl Interceptor for Credentials {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         if let Some(value) = &self.authorization {
             request.metadata_mut().insert("authorization", value.clone());
+        }
+        if let Some(token_base) = self.token_base {
+            request.metadata_mut().insert(palisade_proto::TOKEN_BASE_HEADER, token_base.into());
         }
         Ok(request)
     }

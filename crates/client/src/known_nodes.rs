@@ -111,6 +111,11 @@ impl KnownNodes {
         }
     }
 
+    /// Returns the token base of the newest incarnation, if any is known.
+    pub(crate) fn token_base(&self) -> Option<u64> {
+        Some(self.token_base.load(Ordering::Relaxed)).filter(|base| *base != 0)
+    }
+
     /// Records the token base that a node has sent. Fails if the node belongs to an earlier incarnation.
     pub(crate) fn record_token_base(&self, token_base: u64) -> Result<(), Status> {
         if self.token_base.fetch_max(token_base, Ordering::Relaxed) < token_base {

@@ -276,7 +276,7 @@ async fn wait_in_new_session(
             // This isn't `TimedOut`, because callers take that to mean that somebody else holds the lock. A job would then skip
             // its work and never notice that the cluster is unreachable.
             None => {
-                let last = client.handle.settings.connector.last_failure();
+                let last = client.handle.settings.connector.last_failure(&client.handle.host.net);
                 return Err(AcquireError::Unreachable {
                     last: last.unwrap_or_else(|| "no response".to_owned()),
                 });

@@ -9,6 +9,7 @@ mod clock;
 mod connections;
 mod cpu_starvation;
 mod disk;
+pub mod dns;
 mod entropy;
 mod file_lock;
 pub mod input;
@@ -46,7 +47,7 @@ impl Host {
     pub fn system() -> Self {
         Self {
             clock: std::sync::Arc::new(SystemClock),
-            net: std::sync::Arc::new(TcpNet),
+            net: dns::Resolver::system(),
             entropy: std::sync::Arc::new(SystemEntropy),
         }
     }

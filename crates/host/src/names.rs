@@ -3,26 +3,27 @@
 //! A static program can't load these modules, so its glibc only reads the files in `/etc` and asks DNS. For a name that it
 //! doesn't find there, this module runs the system's `getent`. In other programs, it does nothing.
 
-use std::io::Read;
-use std::net::{IpAddr, SocketAddr};
+use std::io::{self, Read};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
+use std::sync::mpsc;
 
+use crate::dns::{NameService, OnAnswer};
 use crate::net::host_of;
 
 const HAS_STATIC_GLIBC: bool = cfg!(all(target_env = "gnu", target_feature = "crt-static"));
 
 /// Returns `host:port` in a form that this program can connect to. That is `address` itself, unless only a module knows its host.
 pub async fn reachable(address: &str) -> String {
-    let port = address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
-    match host_from_modules(host_of(address)).await.zip(port) {
+    match host_from_modules(host_of(address)).await.zip(port_of(address)) {
         Some(found) => SocketAddr::from(found).to_string(),
         None => address.to_owned(),
     }
 }
 
 /// Returns the addresses of `host:port`. It takes as long as the system's resolver does.
-pub async fn resolve(address: &str) -> std::io::Result<Vec<SocketAddr>> {
+pub async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     Ok(tokio::net::lookup_host(reachable(address).await).await?.collect())
 }
 
@@ -35,8 +36,38 @@ pub async fn host_from_modules(host: &str) -> Option<IpAddr> {
         return None;
     }
     let host = host.to_owned();
-    let lines = tokio::task::spawn_blocking(move || getent("ahosts", &host)).await.ok()??;
-    lines.split_whitespace().next()?.parse().ok()
+    tokio::task::spawn_blocking(move || host_from_getent(&host)).await.ok()?
+}
+
+fn host_from_getent(host: &str) -> Option<IpAddr> {
+    getent("ahosts", host)?.split_whitespace().next()?.parse().ok()
+}
+
+/// The system's resolver. Each lookup gets a thread, so it doesn't depend on any runtime, and doesn't delay a shutdown.
+pub(crate) struct SystemNames;
+
+impl NameService for SystemNames {
+    fn look_up(&self, address: &str, on_answer: OnAnswer) {
+        let address = address.to_owned();
+        // The callback is passed on afterwards, because it is also needed if the thread can't start.
+        let (sender, receiver) = mpsc::sync_channel::<OnAnswer>(1);
+        let work = move || receiver.recv().map(|on_answer| on_answer(look_up_blocking(&address)));
+        match std::thread::Builder::new().name("dns".to_owned()).spawn(work) {
+            Ok(_) => drop(sender.send(on_answer)),
+            Err(error) => on_answer(Err(error)),
+        }
+    }
+}
+
+fn look_up_blocking(address: &str) -> io::Result<Vec<SocketAddr>> {
+    address.to_socket_addrs().map(Vec::from_iter).or_else(|error| {
+        let host = misses_modules("hosts").then(|| host_from_getent(host_of(address))).flatten();
+        host.zip(port_of(address)).map(|found| vec![found.into()]).ok_or(error)
+    })
+}
+
+fn port_of(address: &str) -> Option<u16> {
+    address.rsplit_once(':')?.1.parse().ok()
 }
 
 /// The user of this process.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
+use crate::dns::Resolver;
 use crate::names::{reachable, resolve};
 
 /// Maximum number of connections that wait in the kernel until they are accepted. If this queue is full, the kernel
@@ -40,6 +41,11 @@ pub trait Net: Send + Sync {
 
     /// Connects to `address`, which has the form `host:port`. The caller must set a timeout.
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxedIo>>;
+
+    /// Returns the resolver if this network remembers addresses. The functions in [`crate::dns`] use it.
+    fn resolver(&self) -> Option<&Resolver> {
+        None
+    }
 }
 
 pub type SharedNet = Arc<dyn Net>;

@@ -30,8 +30,9 @@ const CONNECTION_WINDOW: u32 = 8 << 20;
 /// The same two limits at the ports for clients. A node must be able to buffer them for thousands of connections.
 const CLIENT_STREAM_WINDOW: u32 = 256 << 10;
 const CLIENT_CONNECTION_WINDOW: u32 = 512 << 10;
-/// Timeout for a connection attempt.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// A connection attempt may take as long as the channel's ping interval, which is longer on slow links, within these limits.
+const CONNECT_TIMEOUT_MIN: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(10);
 /// The maximum number of streams on one connection.
 const STREAMS_MAX: u32 = 1_024;
 /// The maximum number of accepted connections that the gRPC server hasn't taken yet. At a full port, each new
@@ -66,6 +67,7 @@ pub fn channel_with_ping_timeout(
     keepalive: Duration,
     ping_timeout: Duration,
 ) -> Result<Channel, tonic::transport::Error> {
+    let connect_timeout = keepalive.clamp(CONNECT_TIMEOUT_MIN, CONNECT_TIMEOUT_MAX);
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
@@ -73,13 +75,13 @@ pub fn channel_with_ping_timeout(
         .keep_alive_timeout(ping_timeout)
         .keep_alive_while_idle(true)
         .http2_max_header_list_size(16 << 10)
-        .connect_timeout(CONNECT_TIMEOUT);
+        .connect_timeout(connect_timeout);
     let address = address.to_owned();
     Ok(endpoint.connect_with_connector_lazy(service_fn(move |_| {
         let net = net.clone();
         let address = address.clone();
         async move {
-            match tokio::time::timeout(CONNECT_TIMEOUT, net.connect(&address)).await {
+            match tokio::time::timeout(connect_timeout, net.connect(&address)).await {
                 Ok(stream) => stream.map(TokioIo::new),
                 Err(_) => Err(io::ErrorKind::TimedOut.into()),
             }

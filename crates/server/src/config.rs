@@ -74,14 +74,14 @@ impl Default for ApiLimits {
     fn default() -> Self {
         Self {
             stream_requests_max: 4_096,
-            streams_max: 10_000,
+            streams_max: 15_000,
             calls_max: 4_096,
             message_bytes_max: 1 << 20,
             frame_requests_max: 4_096,
             check_items_max: 256,
             verifications_max: 64,
             body_bytes_max: 256 << 10,
-            connections_max: 20_000,
+            connections_max: 30_000,
             client_requests_per_second: 0,
             reports_per_second: 20,
         }

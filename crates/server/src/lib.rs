@@ -20,6 +20,8 @@ mod api;
 mod audit;
 mod config;
 mod coordinator;
+mod dns;
+mod drain;
 mod error;
 mod event_routes;
 mod failure;

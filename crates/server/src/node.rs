@@ -22,6 +22,7 @@ use crate::api::grpc_health::GrpcHealth;
 use crate::api::{Api, compat, http};
 use crate::config::{ServerConfig, Storage};
 use crate::coordinator::Coordinator;
+use crate::dns;
 use crate::failure::{Failure, NodeError};
 use crate::fitness;
 use crate::forward::RelayService;
@@ -180,7 +181,7 @@ impl Node {
             failure,
         };
         node.serve_peers(peer_listener, failed.clone());
-        node.serve_clients(client_listener, failed.clone())?;
+        node.serve_clients(node.coordinator.drain.guard(client_listener), failed.clone())?;
         if let Some(address) = &config.metrics_listen {
             let listener = listen(&host, address).await?;
             node.serve_metrics(bound_address(address, listener.local_addr())?, listener, failed.clone());
@@ -255,6 +256,7 @@ impl Node {
         self.tasks.spawn(coordinator.keyring.clone().follow_files(coordinator.host.clock.clone()));
         self.tasks.spawn(lease_proposer::run(coordinator.clone()));
         self.tasks.spawn(fitness::run(coordinator.clone()));
+        self.tasks.spawn(dns::run(coordinator.clone()));
         self.tasks.spawn(links::run(coordinator.clone()));
         self.tasks.spawn(links::keep_connected(coordinator.clone()));
         self.tasks.spawn(storage_checks::run(coordinator.clone()));
@@ -351,6 +353,7 @@ impl Node {
                 tracing::warn!(%node, "could not transfer the leadership; the other nodes must elect a leader");
             }
         }
+        self.coordinator.drain.run().await;
         // Requests that are still open get their responses now.
         tokio::time::sleep(DRAIN_WAIT).await;
         self.router.end_all(&tonic::Status::unavailable("this node stops; connect to another one"));

@@ -16,6 +16,7 @@ use palisade_raft::{PeerNode, Role};
 use tonic::{Request, Response, Status};
 
 use crate::coordinator::{Coordinator, is_large};
+use crate::dns;
 use crate::health::{Member, Survey, WAITS_FOR_DISK, WAITS_FOR_ROOM, WITHOUT_QUORUM, limits, timing};
 use crate::links;
 use crate::shares::Counted;
@@ -152,6 +153,7 @@ fn own_without_links(coordinator: &Coordinator, router: &Router) -> NodeStatusRe
         near: Vec::new(),
         election_min_us: micros(config.timing.election_min),
         snapshot_problem: replica.snapshot_problem().unwrap_or_default(),
+        dns_problem: dns::describe(coordinator).unwrap_or_default(),
         limits: own_limits(coordinator),
     }
 }
@@ -305,6 +307,7 @@ fn local_survey(coordinator: &Coordinator, router: &Router, members: &[(NodeId, 
         is_insecure: coordinator.config.insecure,
         timing: coordinator.config.timing,
         obstacle: coordinator.vitals.obstacle.lock().clone(),
+        unresolved_voters: dns::unresolved_voters(coordinator),
         loopback: coordinator.vitals.loopback.lock().clone(),
     }
 }

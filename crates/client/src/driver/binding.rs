@@ -93,6 +93,7 @@ impl Driver {
             return self.leave_stream(&status);
         }
         self.settings.nodes.record_members(self.route.address(), leader);
+        self.settings.connector.prefetch(&self.host.net);
         if self.leader_generation == Some(leader.generation) {
             // Only the members have changed.
             return;

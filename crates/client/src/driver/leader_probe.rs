@@ -169,6 +169,13 @@ impl LeaderProbe {
         }
     }
 
+    /// Replaces the stream with one that is being opened.
+    pub(super) fn restart(&mut self, now: Instant, address: String, link: Link) {
+        self.close();
+        self.last_needed = now;
+        self.begin(now, address, link);
+    }
+
     fn begin(&mut self, now: Instant, address: String, link: Link) {
         self.link = Some(link);
         self.address = address;
@@ -251,6 +258,7 @@ impl Driver {
     ) {
         let now = Instant::now();
         if !self.is_response_late(now, outbound.is_some()) {
+            self.end_stay(probe, now);
             self.keep_standby(probe, now);
             return probe.handle_idle(now);
         }
@@ -270,7 +278,8 @@ impl Driver {
         probe.begin(now, address, link);
     }
 
-    /// If the other node has named a newer leader, takes over the stream of the probe, and sends the requests there.
+    /// If the other node has named a newer leader, or is the leader that the client waits to move to, takes over
+    /// the stream of the probe, and sends the requests there.
     pub(super) fn move_to_newer_leader(
         &mut self,
         probe: &mut LeaderProbe,
@@ -278,7 +287,11 @@ impl Driver {
         outbound: &mut Option<mpsc::Sender<ClientFrame>>,
     ) {
         let now = Instant::now();
-        let newer = probe.leader.take_if(|leader| self.is_newer(leader, now, outbound.is_some()));
+        let is_goal = self.standby.wants_to_move_to(&probe.address);
+        let newer = probe.leader.take_if(|leader| {
+            let is_same = (leader.token_base, leader.term) == (self.token_base, self.leader_term);
+            (is_goal && leader.is_self && is_same) || self.is_newer(leader, now, outbound.is_some())
+        });
         let Some(leader) = newer else { return };
         tracing::debug!(node = probe.address, term = leader.term, "another node has named a newer leader");
         let Some(stream) = probe.take_stream() else { return };

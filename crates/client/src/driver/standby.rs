@@ -2,15 +2,16 @@
 //!
 //! If all clients of a failed leader connected at once, their handshakes would take much longer than the election. So a client
 //! at the leader keeps the stream of [`LeaderProbe`] open, as its *standby*. When that node names a newer leader, the client
-//! sends its requests there, and the node forwards them. The client connects to the new leader after a random time.
+//! sends its requests there, and the node forwards them. The client connects to the new leader after a random time, and
+//! moves there once that stream is open.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::Driver;
 use super::leader_probe::LeaderProbe;
-use super::link::Link;
-use super::{Driver, Reconnect};
+use super::link::{Link, Route};
 
 /// A client opens its standby after one to two times this long at the leader, so a short command opens none.
 const OPEN_PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -22,6 +23,8 @@ const NEWS_WAIT_MAX: Duration = Duration::from_millis(400);
 const NEWS_WAIT_FRACTION: u32 = 25;
 /// A client stays at a node that it has changed to for one to four times this long.
 const STAY_MIN: Duration = Duration::from_secs(1);
+/// The first pause between two attempts to move to the leader. It is longer than the time limit for opening a stream.
+const MOVE_RETRY_MIN: Duration = Duration::from_secs(4);
 
 /// What the client plans to do while it has its current stream.
 pub(super) enum Standby {
@@ -31,10 +34,12 @@ pub(super) enum Standby {
         open_at: Instant,
         pause: Duration,
     },
-    /// The stream has been the standby. At the time `until`, the client moves to the `leader`, if the node has named one.
+    /// The stream has been the standby. At the time `until`, the client connects to the `leader`, if the node has named one.
     InUse {
         until: Instant,
         leader: Option<String>,
+        /// The time until the next attempt if that one fails.
+        pause: Duration,
     },
 }
 
@@ -45,11 +50,19 @@ impl Standby {
     }
 
     pub(super) fn in_use(jitter: f64) -> Self {
-        Self::InUse { until: Instant::now() + STAY_MIN.mul_f64(1.0 + 3.0 * jitter), leader: None }
+        Self::InUse {
+            until: Instant::now() + STAY_MIN.mul_f64(1.0 + 3.0 * jitter),
+            leader: None,
+            pause: MOVE_RETRY_MIN,
+        }
     }
 
     pub(super) fn is_in_use(&self) -> bool {
         matches!(self, Self::InUse { .. })
+    }
+
+    pub(super) fn wants_to_move_to(&self, address: &str) -> bool {
+        matches!(self, Self::InUse { leader: Some(leader), .. } if leader == address)
     }
 
     /// Returns the leader's address if the client should move there now. Otherwise keeps it for later.
@@ -82,15 +95,20 @@ impl Driver {
         }
     }
 
-    /// Moves from the former standby to the leader when that is due.
-    pub(super) fn end_stay(&mut self, now: Instant) {
-        let Standby::InUse { until, leader } = &self.standby else { return };
+    /// Connects from the former standby to the leader when that is due. The client keeps renewing through its current stream
+    /// meanwhile, because the leader may have thousands of handshakes to do.
+    pub(super) fn end_stay(&mut self, probe: &mut LeaderProbe, now: Instant) {
+        let Standby::InUse { until, leader, pause } = &mut self.standby else { return };
         if now < *until || self.reconnect.is_some() {
             return;
         }
-        if leader.as_ref().is_some_and(|address| self.route.follow(address, now)) {
-            self.reconnect = Some(Reconnect::ToSelected);
-        }
-        self.standby = Standby::Off;
+        let Some(address) = leader.clone().filter(|address| address != self.route.address()) else {
+            self.standby = Standby::Off;
+            return;
+        };
+        *until = now + pause.mul_f64(1.0 + self.jitter);
+        *pause = OPEN_PAUSE_MAX.min(*pause * 2);
+        let link = Route::connect_to(&address, &self.host, &self.settings);
+        probe.restart(now, address, link);
     }
 }

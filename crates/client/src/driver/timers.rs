@@ -77,7 +77,6 @@ impl Driver {
         self.remove_unwanted_requests(instant);
         if is_up {
             self.check_stream_health(instant);
-            self.end_stay(instant);
         }
     }
 

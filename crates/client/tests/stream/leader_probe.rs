@@ -264,8 +264,13 @@ async fn a_client_continues_at_its_standby_without_a_new_connection() {
     assert!(!other.has_new_stream() && !node.has_new_stream());
     let renew = standby.next_renewal().await;
     standby.confirm_renewal(renew.number).await;
-    // The client doesn't stay at a node that only forwards its requests.
-    leading.accept().await;
+    // The client doesn't stay at a node that only forwards its requests, but it renews there until the leader responds.
+    let mut stream = leading.accept().await;
+    setup.clock.advance(Duration::from_secs(4));
+    let renew = standby.next_renewal().await;
+    standby.confirm_renewal(renew.number).await;
+    send_hello(&stream, leader(6, true, &leading.address)).await;
+    stream.bind(Vec::new()).await;
 }
 
 #[tokio::test]

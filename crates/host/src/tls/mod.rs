@@ -5,6 +5,7 @@
 //! and the server decides which rights that name has.
 
 mod client;
+mod handshakes;
 mod peer;
 mod pem;
 mod port;

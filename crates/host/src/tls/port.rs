@@ -77,6 +77,10 @@ impl PortSettings {
         })
     }
 
+    pub(super) fn is_for_clients(&self) -> bool {
+        self.node_prefix.is_none()
+    }
+
     /// Returns the name in the verified certificate of the other side: the URI of a client, or the name of a node. At the peer
     /// port, a certificate without such a name is an error.
     pub(super) fn name_in(&self, chain: Option<&[CertificateDer<'_>]>) -> io::Result<Option<String>> {

@@ -11,23 +11,28 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio_rustls::{Accept, TlsAcceptor, TlsStream};
+use tokio_rustls::{TlsAcceptor, TlsStream, server};
 
+use super::handshakes::run_aside;
 use super::port::{PortSettings, PortTls};
-use crate::net::BoxedIo;
+use crate::net::{BoxFuture, BoxedIo};
 
 impl PortTls {
     /// Wraps an accepted connection. The handshake sets `name` if the other side presents a certificate with a name.
     pub(crate) fn accept(&self, io: BoxedIo, name: Arc<OnceLock<String>>) -> BoxedIo {
         let settings = self.settings();
-        let handshake = TlsAcceptor::from(settings.server.clone()).accept(io);
+        let accept = TlsAcceptor::from(settings.server.clone()).accept(io);
+        // The few handshakes between nodes must not queue behind those of clients.
+        let handshake: BoxFuture<'static, _> =
+            if settings.is_for_clients() { Box::pin(run_aside(accept)) } else { Box::pin(accept) };
         Box::new(Stream::Accepting { handshake, settings, name })
     }
 }
 
+#[allow(clippy::large_enum_variant, reason = "the whole stream is boxed, and is open for most of its life")]
 pub(super) enum Stream {
     Accepting {
-        handshake: Accept<BoxedIo>,
+        handshake: BoxFuture<'static, io::Result<server::TlsStream<BoxedIo>>>,
         settings: Arc<PortSettings>,
         name: Arc<OnceLock<String>>,
     },

@@ -174,7 +174,7 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Stream for PacedAppends<S> {
 }
 
 /// Returns whether the request is so large that the next entry may not have fit into it.
-fn is_full(request: &AppendRequest) -> bool {
+pub(super) fn is_full(request: &AppendRequest) -> bool {
     let sizes = request.entries.iter().map(|entry| match &entry.payload {
         EntryPayload::Normal(command) => command.bytes.len(),
         EntryPayload::Blank | EntryPayload::Membership(_) => 0,

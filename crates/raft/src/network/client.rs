@@ -21,12 +21,12 @@ use openraft::raft::{
 use palisade_core::ids::NodeId;
 use palisade_proto::raft::v1::Body;
 use palisade_proto::raft::v1::peer_client::PeerClient as Grpc;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::append_pacing::{PacedAppends, PendingRequests};
+use super::append_pacing::{PacedAppends, PendingRequests, is_full};
 use super::append_results::{AppendResults, decode_result};
 use super::credentials::Credentials;
 use super::directory::{Connections, Directory};
@@ -45,6 +45,8 @@ pub(crate) struct Peers {
     pub(crate) credentials: Arc<Credentials>,
     pub(crate) elections: Arc<Elections>,
     pub(crate) timeouts: Timeouts,
+    /// True while this leader has lost its majority (`raft_replica/silence.rs`).
+    pub(crate) is_cut_off: watch::Receiver<bool>,
     /// The ID of this node.
     pub(crate) node: u64,
 }
@@ -61,6 +63,7 @@ impl Peers {
             heartbeat_stream: None,
             credentials,
             elections: self.elections.clone(),
+            is_cut_off: self.is_cut_off.clone(),
             timeouts,
         }
     }
@@ -93,6 +96,7 @@ pub(crate) struct PeerClient {
     heartbeat_stream: Option<HeartbeatStream>,
     credentials: Arc<Credentials>,
     elections: Arc<Elections>,
+    is_cut_off: watch::Receiver<bool>,
     timeouts: Timeouts,
 }
 
@@ -188,6 +192,7 @@ impl PeerClient {
         let mut grpc = self.connections()?.bulk;
         let pending = PendingRequests::default();
         let (keep_sending, stopped) = oneshot::channel();
+        let input = Box::pin(pause_backlog(input, self.is_cut_off.clone()));
         let outbound = PacedAppends::new(input, pending.clone()).take_until(stopped);
         let outbound = outbound.map(|request| Body { body: encode_append(&request) });
         let stalled = self.timeouts.stalled();
@@ -203,6 +208,20 @@ impl PeerClient {
             self.directory.disconnect(self.target);
         }
     }
+}
+
+/// Holds back a lagging follower's backlog while the leader is cut off. Like a heartbeat, each request keeps it from voting.
+fn pause_backlog(
+    requests: impl futures_util::Stream<Item = AppendRequest> + Unpin,
+    is_cut_off: watch::Receiver<bool>,
+) -> impl futures_util::Stream<Item = AppendRequest> {
+    stream::unfold((requests, is_cut_off), |(mut requests, mut is_cut_off)| async move {
+        let request = requests.next().await?;
+        if is_full(&request) {
+            is_cut_off.wait_for(|is_cut_off| !is_cut_off).await.ok()?;
+        }
+        Some((request, (requests, is_cut_off)))
+    })
 }
 
 fn decode_response<T: Message>(response: Result<Response<Body>, Status>) -> Result<T, RpcError> {

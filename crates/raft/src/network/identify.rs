@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use palisade_core::ids::NodeId;
+use palisade_host::dns::{self, Freshness};
 use palisade_host::{BoxFuture, channel};
 use palisade_proto::raft::v1::peer_client::PeerClient;
 use palisade_proto::raft::v1::{IdentifyRequest, IdentifyResponse};
-use tonic::{Code, Request};
+use tonic::{Code, Request, Status};
 
 use crate::error::IdentifyError;
 use crate::raft_replica::Replica;
@@ -26,27 +27,48 @@ impl Replica {
         wait: Duration,
     ) -> BoxFuture<'a, Result<IdentifyResponse, IdentifyError>> {
         Box::pin(async move {
-            let unreachable = |why: String| IdentifyError::Unreachable { address: address.to_owned(), why };
-            let channel =
-                channel(self.net_to(name), address, wait).map_err(|why| unreachable(why.to_string()))?;
-            let own = self.credentials().identity();
-            let mut request = Request::new(IdentifyRequest {
-                cluster_name: own.cluster.to_string(),
-                node_id: own.node.0,
-                peer_address: self.introduction().peer_address,
-            });
-            // The receiver's ID isn't known yet, so 0 is a placeholder.
-            self.credentials().stamp(request.metadata_mut(), NodeId(0));
-            match tokio::time::timeout(wait, PeerClient::new(channel).identify(request)).await {
-                Ok(Ok(response)) => Ok(response.into_inner()),
+            let unreachable = |why: &str| IdentifyError::Unreachable {
+                address: address.to_owned(),
+                why: dns::explain(self.net(), address, why),
+            };
+            match tokio::time::timeout(wait, self.ask_identity(name, address, wait)).await {
+                Ok(Ok(response)) => Ok(response),
                 Ok(Err(status)) if status.code() == Code::FailedPrecondition => Err(IdentifyError::Refused {
                     address: address.to_owned(),
                     why: status.message().to_owned(),
                 }),
-                Ok(Err(status)) => Err(unreachable(status.message().to_owned())),
-                Err(_) => Err(unreachable(format!("no response within {wait:?}"))),
+                Ok(Err(status)) => Err(unreachable(status.message())),
+                Err(_) => Err(unreachable(&format!("no response within {wait:?}"))),
             }
         })
+    }
+
+    async fn ask_identity(
+        &self,
+        name: Option<&str>,
+        address: &str,
+        wait: Duration,
+    ) -> Result<IdentifyResponse, Status> {
+        let resolved = dns::resolve(self.net(), address, Freshness::Remembered).await?;
+        let net = self.credentials().net_to(&resolved.net, name);
+        let channel = channel(net, address, wait).map_err(|why| Status::unavailable(why.to_string()))?;
+        let own = self.credentials().identity();
+        let mut request = Request::new(IdentifyRequest {
+            cluster_name: own.cluster.to_string(),
+            node_id: own.node.0,
+            peer_address: self.introduction().peer_address,
+        });
+        // The receiver's ID isn't known yet, so 0 is a placeholder.
+        self.credentials().stamp(request.metadata_mut(), NodeId(0));
+        let response = PeerClient::new(channel).identify(request).await?.into_inner();
+        // A remembered address may have been reassigned. This node must neither join a stranger there nor give way to it.
+        let is_own_cluster = own.token_base.is_some_and(|base| base.get() == response.token_base);
+        if resolved.freshness == Freshness::Remembered && !is_own_cluster {
+            return Err(Status::unavailable(
+                "the node at its last known address isn't a member of this cluster",
+            ));
+        }
+        Ok(response)
     }
 
     /// Returns this node's response to an `Identify` call from the node `caller`.

@@ -276,6 +276,11 @@ impl Replica {
         self.inner.credentials.net_to(&self.inner.net, name)
     }
 
+    /// Returns the network without TLS.
+    pub(crate) fn net(&self) -> &SharedNet {
+        &self.inner.net
+    }
+
     /// Returns a deadline that was chosen for the default election timeouts, lengthened by as much as the configured ones are
     /// longer. Use it for each wait for another node or for the disk.
     pub fn stretch(&self, deadline: Duration) -> Duration {

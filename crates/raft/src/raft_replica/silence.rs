@@ -23,6 +23,9 @@ pub(super) struct Silence {
     pub(super) timeouts: Timeouts,
     /// Tells `confirm_leadership` not to send heartbeats of its own.
     pub(super) is_silent: Arc<AtomicBool>,
+    /// Pauses the backlog of lagging followers, from the first silence until a majority responds again. It stays set between two
+    /// silences, because megabytes of entries can be in flight, and would keep arriving during the next one.
+    pub(super) is_cut_off: watch::Sender<bool>,
 }
 
 impl Silence {
@@ -36,6 +39,7 @@ impl Silence {
                 () = self.while_leading() => {}
             }
             self.set_silent(false);
+            self.is_cut_off.send_replace(false);
         }
     }
 
@@ -46,11 +50,13 @@ impl Silence {
             sleep(wait).await;
             wait = timeout.saturating_sub(self.quorum_age());
             if !wait.is_zero() {
+                self.is_cut_off.send_replace(false);
                 continue;
             }
             // This process may only have been paused, so the followers get time to respond.
             sleep(self.timeouts.election_min).await;
             if self.quorum_age() >= timeout {
+                self.is_cut_off.send_replace(true);
                 self.set_silent(true);
                 sleep(self.length()).await;
                 self.set_silent(false);

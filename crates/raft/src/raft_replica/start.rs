@@ -60,7 +60,9 @@ pub(super) async fn start(
     let timeouts = Timeouts::new(&config);
     let directory = Arc::new(Directory::new(host.net.clone(), credentials.clone(), timeouts));
     let elections = Arc::new(Elections::new(timeouts));
+    let is_cut_off = tokio::sync::watch::Sender::new(false);
     let peers = Peers {
+        is_cut_off: is_cut_off.subscribe(),
         directory: directory.clone(),
         credentials: credentials.clone(),
         elections: elections.clone(),
@@ -91,7 +93,7 @@ pub(super) async fn start(
     let (leadership, failed, watcher) = watch(&raft, engine.failed(), shared.too_old.subscribe());
     let repair = tokio::spawn(shared.snapshots.clone().repair(raft.clone()));
     let is_silent = Arc::<AtomicBool>::default();
-    let silence = Silence { raft: raft.clone(), timeouts, is_silent: is_silent.clone() };
+    let silence = Silence { raft: raft.clone(), timeouts, is_silent: is_silent.clone(), is_cut_off };
     let silence = tokio::spawn(silence.run(leadership.clone()));
     let inner = Inner {
         raft,

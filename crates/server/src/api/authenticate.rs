@@ -23,6 +23,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{Api, client_of, http, operations};
 use crate::coordinator::{Authenticated, Coordinator};
+use crate::dns::no_leader_error;
 use crate::{error, port};
 
 /// A request waits at most this long until the node has caught up with the leader.
@@ -162,7 +163,7 @@ impl Api {
             return Err(if self.router.reaches_leader(&self.coordinator) {
                 error::behind()
             } else {
-                error::no_quorum()
+                no_leader_error(&self.coordinator)
             });
         }
         self.coordinator.has_caught_up.store(true, Ordering::Relaxed);

@@ -13,6 +13,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Api;
 use super::table::Limit;
+use crate::dns::no_leader_error;
 use crate::error;
 use crate::signer::Signed;
 use crate::stream::{EdgeStream, StreamKind};
@@ -109,7 +110,11 @@ impl<'a> InternalStream<'a> {
     async fn send(&mut self, leader: &v1::Leader) -> Result<(), v1::Error> {
         // An empty address means that no leader is known, unless this node leads.
         if leader.client_address.is_empty() && !leader.is_self {
-            return Err(if self.is_sent { error::outcome_unknown() } else { error::no_quorum() });
+            return Err(if self.is_sent {
+                error::outcome_unknown()
+            } else {
+                no_leader_error(&self.api.coordinator)
+            });
         }
         if self.is_sent && !self.may_repeat() {
             return Err(error::outcome_unknown());

@@ -56,54 +56,64 @@ use crate::stream::Router;
 /// The name of the service in the protocol.
 pub(crate) const SERVICE: &str = "palisade.v1.LockService";
 
-/// The state that all operations of a node share.
+/// The state that all operations of a node share. Each layer of the router clones it for each request, so it is one pointer.
 #[derive(Clone)]
-pub(crate) struct Api {
+pub(crate) struct Api(Arc<Shared>);
+
+impl std::ops::Deref for Api {
+    type Target = Shared;
+
+    fn deref(&self) -> &Shared {
+        &self.0
+    }
+}
+
+pub(crate) struct Shared {
     pub(crate) coordinator: Arc<Coordinator>,
     pub(crate) router: Arc<Router>,
     /// Limits the unary calls in progress.
-    calls: Arc<Semaphore>,
+    calls: Semaphore,
     /// Limits the unary keepalives in progress. They have their own limit, so that waiting calls can't block them.
-    keepalives: Arc<Semaphore>,
+    keepalives: Semaphore,
     /// Limits the batches and the unary releases in progress.
-    releases: Arc<Semaphore>,
+    releases: Semaphore,
     /// Limits the polls that wait for news.
-    polls: Arc<Semaphore>,
+    polls: Semaphore,
     signing_threads: Arc<SigningThreads>,
     /// The latest survey, which asks all members for their status (see `health.rs`). Callers that arrive before it starts
     /// share its result.
-    survey: Arc<parking_lot::Mutex<Option<health::SharedSurvey>>>,
+    survey: parking_lot::Mutex<Option<health::SharedSurvey>>,
     /// When the last successful `catch_up` sent its read to the leader. `catch_up` waits until this node has applied all
     /// completed commands, and keeps the mutex locked while it runs.
-    last_catch_up: Arc<Mutex<Option<Instant>>>,
+    last_catch_up: Mutex<Option<Instant>>,
     /// Limits the requests per second from each client address.
-    request_rates: Arc<Rates>,
+    request_rates: Rates,
     /// Limits the polls per second from each client address. They have their own limit, so that other calls can't cost a lease.
-    poll_rates: Arc<Rates>,
+    poll_rates: Rates,
     /// Limits the releases per second that exceed `request_rates`, so that other requests of the address can't block them.
-    release_rates: Arc<Rates>,
+    release_rates: Rates,
     /// Limits the `report_rejections` requests per second from each client address.
-    report_rates: Arc<Rates>,
+    report_rates: Rates,
 }
 
 impl Api {
     pub(crate) fn new(coordinator: Arc<Coordinator>, router: Arc<Router>) -> Self {
         let limits = coordinator.config.api_limits;
-        Self {
+        Self(Arc::new(Shared {
             coordinator,
             router,
-            calls: Arc::new(Semaphore::new(limits.calls_max)),
-            keepalives: Arc::new(Semaphore::new(limits.calls_max)),
-            releases: Arc::new(Semaphore::new(limits.calls_max)),
-            polls: Arc::new(Semaphore::new(limits.connections_max)),
+            calls: Semaphore::new(limits.calls_max),
+            keepalives: Semaphore::new(limits.calls_max),
+            releases: Semaphore::new(limits.calls_max),
+            polls: Semaphore::new(limits.connections_max),
             signing_threads: Arc::default(),
-            survey: Arc::default(),
-            last_catch_up: Arc::default(),
-            request_rates: Arc::new(Rates::new(limits.client_requests_per_second)),
-            poll_rates: Arc::new(Rates::new(limits.client_requests_per_second)),
-            release_rates: Arc::new(Rates::new(limits.client_requests_per_second)),
-            report_rates: Arc::new(Rates::new(limits.reports_per_second)),
-        }
+            survey: parking_lot::Mutex::default(),
+            last_catch_up: Mutex::default(),
+            request_rates: Rates::new(limits.client_requests_per_second),
+            poll_rates: Rates::new(limits.client_requests_per_second),
+            release_rates: Rates::new(limits.client_requests_per_second),
+            report_rates: Rates::new(limits.reports_per_second),
+        }))
     }
 
     /// Returns the gRPC service, with reflection.

@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Api;
 use crate::coordinator::{Coordinator, log_index};
+use crate::dns::no_leader_error;
 use crate::error;
 use crate::news::Latest;
 
@@ -66,7 +67,7 @@ async fn wait_for_news(api: &Api, caller: &Caller, request: &v1::PollRequest) ->
         if api.router.reaches_leader(&api.coordinator) {
             leader_seen = now;
         } else if now > leader_seen + CHECK_INTERVAL * 3 / 2 {
-            return Err(error::no_quorum());
+            return Err(no_leader_error(&api.coordinator));
         }
         match known {
             Known::Ask => return Ok(true),

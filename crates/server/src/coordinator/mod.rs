@@ -51,6 +51,7 @@ pub use self::bind::hash_key;
 use self::leader::LeaderState;
 use crate::audit::Audit;
 use crate::config::ServerConfig;
+use crate::drain::Drain;
 use crate::keyring::Keyring;
 use crate::leadership_checks::LeadershipChecks;
 use crate::metrics::Metrics;
@@ -95,6 +96,7 @@ pub(crate) struct Coordinator {
     /// The limits that were near when `status.rs` last read a large table.
     pub(crate) table_problems: tokio::sync::Mutex<Option<(Moment, Vec<v1::Problem>)>>,
     pub(crate) vitals: Vitals,
+    pub(crate) drain: Drain,
     pub(crate) leader: LeaderState,
     /// Limits how many sequencers are verified and floors are signed at the same time.
     verifying: Arc<Semaphore>,
@@ -134,6 +136,7 @@ impl Coordinator {
             leadership_checks: LeadershipChecks::default(),
             shares: Shares::default(),
             table_problems: None.into(),
+            drain: Drain::default(),
             vitals: Vitals::default(),
             leader,
             verifying,

@@ -26,6 +26,7 @@ use parking_lot::Mutex;
 use super::reads::millis;
 use super::{Call, ClientStream, Coordinator, Serving};
 use crate::error;
+use crate::leadership_checks::Urgency;
 use crate::lease::{PendingActivity, Proof};
 use crate::process_health::SessionReport;
 
@@ -162,14 +163,20 @@ impl Coordinator {
             results: Mutex::new(results),
         });
         let proposals = entries.into_iter().map(|renewals| renewing.clone().proposal(renewals)).collect();
-        self.leadership_checks.on_confirmed(Box::new(move |confirmed| {
-            let error = match confirmed {
-                Err(why) => Some(error::not_confirmed(why)),
-                Ok(_) => renewing.leadership_error(),
-            };
-            let not_renewed = renewing.coordinator.end_renewals(short, error.is_none());
-            renewing.add_result(not_renewed, error);
-        }));
+        // Client libraries send their polls in the background.
+        let is_poll = request.is_some_and(|unary| unary.news_after.is_some());
+        let urgency = if is_poll { Urgency::Patient } else { Urgency::Urgent };
+        self.leadership_checks.enqueue(
+            urgency,
+            Box::new(move |confirmed| {
+                let error = match confirmed {
+                    Err(why) => Some(error::not_confirmed(why)),
+                    Ok(_) => renewing.leadership_error(),
+                };
+                let not_renewed = renewing.coordinator.end_renewals(short, error.is_none());
+                renewing.add_result(not_renewed, error);
+            }),
+        );
         proposals
     }
 

@@ -37,6 +37,9 @@ impl Survey {
         if self.voters == 0 {
             return self.not_a_member();
         }
+        if let Some(problem) = self.waits_for_dns() {
+            return problem;
+        }
         let seconds = self.since_quorum.map(|time| time.as_secs()).filter(|seconds| *seconds > 0);
         let since = seconds
             .map(|seconds| format!(" The last quorum was {} ago.", format_seconds(seconds)))

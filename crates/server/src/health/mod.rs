@@ -4,6 +4,7 @@
 //! is a pure function of it. `palisade status`, `palisade doctor` and the metric `palisade_problems` all use
 //! [`Survey::problems`]. `docs/operate/doctor.md` has a row for each [`Code`].
 
+mod dns;
 mod elections;
 mod leader;
 pub(crate) mod limits;
@@ -56,6 +57,7 @@ codes! {
     VoterBehind: "voter_behind", Members, Failure;
     LinkBroken: "link_broken", Members, Failure;
     PeerLoopback: "peer_loopback", Members, Failure;
+    Dns: "dns", Members, Warning;
     SlowLink: "slow_link", Members, Failure;
     ChangingVoters: "changing_voters", Members, Warning;
     LearnerUnreachable: "learner_unreachable", Members, Warning;
@@ -121,6 +123,8 @@ pub(crate) struct Survey {
     pub(crate) obstacle: Option<Obstacle>,
     /// Describes this node's peer port if it listens on loopback while other members don't.
     pub(crate) loopback: Option<String>,
+    /// The names of the voters for which DNS has never given this node an address.
+    pub(crate) unresolved_voters: Vec<String>,
 }
 
 /// The response of one member. If it is unreachable, only its name, ID and addresses are known, and whether it is a voter.
@@ -166,7 +170,7 @@ impl Survey {
 
     pub(crate) fn state(&self) -> State {
         let is_stable = |voter: &Member| voter.node.ready && !voter.report.changing_voters;
-        if self.voters == 0 {
+        if self.voters == 0 || self.waits_for_dns().is_some() {
             State::Starting
         } else if !self.is_serving() {
             State::NoQuorum
@@ -187,6 +191,7 @@ impl Survey {
         problems.extend(self.loopback_problem());
         problems.extend(self.missing_data());
         problems.extend(self.election_problems());
+        problems.extend(self.dns_problems());
         problems.extend(self.version_problem());
         for problem in self.machine_problems() {
             if !problems.iter().any(|known| known.code == problem.code && known.node == problem.node) {
@@ -226,7 +231,10 @@ impl Survey {
 
 /// Returns `n1`, `n1 and n2`, or `n1, n2 and n3`.
 fn join_names<'a>(members: impl Iterator<Item = &'a Member>) -> String {
-    let names: Vec<_> = members.map(|member| member.node.name.as_str()).collect();
+    join_words(&members.map(|member| member.node.name.as_str()).collect::<Vec<_>>())
+}
+
+fn join_words(names: &[&str]) -> String {
     match names.split_last() {
         Some((last, others)) if !others.is_empty() => format!("{} and {last}", others.join(", ")),
         Some(_) | None => names.concat(),

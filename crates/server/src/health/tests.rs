@@ -310,3 +310,16 @@ fn loopback_is_a_problem_only_if_no_peer_gets_through() {
     survey.members[0].report.reached = vec![2];
     expect(&survey, State::Degraded, &["voter_behind n2"]);
 }
+
+#[test]
+fn voters_without_an_address_are_not_a_lost_quorum() {
+    let mut survey = cluster(3, 0);
+    survey.members[2].report.dns_problem = "the DNS lookup of n1 took 5 s".to_owned();
+    expect(&survey, State::Healthy, &["dns n3"]);
+    survey.reaches_leader = false;
+    kill(&mut survey, 0);
+    kill(&mut survey, 1);
+    expect(&survey, State::NoQuorum, &["no_quorum", "dns n3"]);
+    survey.unresolved_voters = vec!["n1".to_owned(), "n2".to_owned()];
+    expect(&survey, State::Starting, &["starting", "dns n3"]);
+}

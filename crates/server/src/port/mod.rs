@@ -180,7 +180,10 @@ fn trust(
     let closed = CancellationToken::new();
     connection.trust((permit, closed.clone().drop_guard()));
     tokio::spawn(closed.run_until_cancelled_owned(async move {
-        coordinator.revoked(&authenticated).await;
-        connection.distrust();
+        tokio::select! {
+            biased;
+            _ = coordinator.revoked(&authenticated) => connection.distrust(),
+            () = coordinator.drain.turn() => connection.close(),
+        }
     }));
 }

@@ -16,7 +16,7 @@ use std::sync::{Arc, Weak};
 
 use palisade_core::access::Caller;
 use palisade_proto::raft::v1::{RelayFrame, relay_frame};
-use palisade_proto::v1::{self, ClientFrame};
+use palisade_proto::v1::{self, ClientFrame, request::Op};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
@@ -24,6 +24,7 @@ use tokio::sync::mpsc::error::TrySendError;
 use super::{ClientQueue, Deliver, StreamKind};
 use crate::api::Operation;
 use crate::coordinator::{ClientStream, Coordinator};
+use crate::dns::no_leader_error;
 use crate::error;
 
 /// The destination of the frames of clients.
@@ -257,9 +258,10 @@ impl EdgeStream {
         }
         match route {
             Route::NoLeader => {
-                self.refuse(frame.requests, &error::no_quorum());
+                let error = no_leader_error(&self.coordinator);
+                self.refuse(frame.requests, &error);
                 if let Some(renew) = frame.renew {
-                    let error = Some(error::no_quorum());
+                    let error = Some(error);
                     self.queue.renewed(v1::SessionsRenewed {
                         number: renew.number,
                         ended: Vec::new(),
@@ -304,12 +306,11 @@ impl EdgeStream {
     }
 
     /// Handles a frame while the relay is full. Its requests fail with `OVERLOADED`, but its keepalive waits for room, so that
-    /// the client keeps its leases. `Bind` requests wait too, because a keepalive renews only bound sessions.
+    /// the client keeps its leases. So do the other requests that a lease depends on.
     async fn relay_only_keepalive(&self, relay: &mpsc::Sender<RelayFrame>, mut frame: ClientFrame) {
-        let is_bind = |request: &v1::Request| matches!(request.op, Some(v1::request::Op::Bind(_)));
-        let (binds, refused) = std::mem::take(&mut frame.requests).into_iter().partition(is_bind);
+        let (kept, refused) = std::mem::take(&mut frame.requests).into_iter().partition(keeps_lease);
         self.refuse(refused, &error::overloaded());
-        frame.requests = binds;
+        frame.requests = kept;
         if frame.renew.is_some() || !frame.requests.is_empty() {
             let _ = relay.send(self.to_relay_frame(relay_frame::What::Client(frame))).await;
         }
@@ -348,6 +349,11 @@ impl EdgeStream {
     }
 }
 
+/// Unary calls renew with `KeepAlive` or `Poll`. A stream needs `Bind`, because its keepalive renews only bound sessions.
+fn keeps_lease(request: &v1::Request) -> bool {
+    matches!(request.op, Some(Op::Bind(_) | Op::KeepAlive(_) | Op::Poll(_)))
+}
+
 fn is_large_read(request: &v1::Request) -> bool {
     request.op.as_ref().is_some_and(|op| Operation::of(op).is_large_read)
 }
@@ -369,9 +375,15 @@ impl Drop for EdgeStream {
 
 #[cfg(test)]
 mod tests {
-    use v1::request::Op;
-
     use super::*;
+
+    #[test]
+    fn a_full_relay_refuses_new_work_but_no_renewal() {
+        let is_kept = |op| keeps_lease(&v1::Request { op: Some(op), ..v1::Request::default() });
+        assert!(is_kept(Op::Poll(v1::PollRequest::default())));
+        assert!(is_kept(Op::KeepAlive(v1::KeepAliveRequest::default())));
+        assert!(!is_kept(Op::Acquire(v1::AcquireRequest::default())));
+    }
 
     #[test]
     fn a_full_buffer_refuses_all_pages_but_no_renewal() {

@@ -7,12 +7,15 @@
 //!
 //! In a [`Scenario::lasting`], faults overlap, and some never end. The run then also checks that the cluster makes
 //! progress. In a [`Scenario::slow`], it checks that slow links and disks cost no lock in a failover. A
-//! [`Scenario::partition`] has no random faults, but one pattern of cut links.
+//! [`Scenario::partition`] has no random faults, but one pattern of cut links. [`Scenario::dns`] and
+//! [`Scenario::lagging`] follow a fixed script.
 
 mod admin;
 mod cuts;
 mod dice;
+mod dns;
 mod faults;
+mod lagging;
 mod lasting;
 mod lasting_fault;
 mod machine;
@@ -21,6 +24,7 @@ mod nodes;
 mod partition;
 mod progress;
 mod scenario;
+mod script;
 mod storage;
 mod voters;
 mod workload;
@@ -36,7 +40,7 @@ use self::world::World;
 
 pub use self::cuts::Cuts;
 pub use self::machine::now;
-pub use self::scenario::{SLOW_CASES, Scenario, Slowness};
+pub use self::scenario::{DNS_CASES, SLOW_CASES, Scenario, Script, Slowness};
 pub use self::storage::crash_storage;
 
 /// The result of a run.
@@ -69,6 +73,12 @@ pub fn run(scenario: Scenario) -> Report {
     }
     let outcome = if let Some(cuts) = scenario.cuts {
         partition::start(&mut sim, &world, &nodes, cuts);
+        run_to_end(&mut sim, &nodes, scenario, |_| {})
+    } else if let Some(script) = scenario.script {
+        match script {
+            Script::Dns => script::start(&mut sim, &world, &nodes, dns::play),
+            Script::Lagging => script::start(&mut sim, &world, &nodes, lagging::play),
+        }
         run_to_end(&mut sim, &nodes, scenario, |_| {})
     } else if scenario.faults_last {
         let clients = workload::start(&mut sim, &world, &nodes);

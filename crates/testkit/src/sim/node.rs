@@ -15,7 +15,7 @@ use palisade_raft::{FileSnapshots, Observer};
 use palisade_server::{InitialMember, Node, NodeStorage, ServerConfig};
 
 use super::machine::now;
-use super::scenario::Scenario;
+use super::scenario::{Scenario, Script};
 use super::world::World;
 
 /// The port for clients on each node.
@@ -77,6 +77,10 @@ fn config(node: usize, scenario: Scenario) -> Result<ServerConfig, Box<dyn Error
     config.peer_advertise = Some(peer_address(node));
     config.insecure = true;
     config.timing = scenario.timing;
+    if scenario.script == Some(Script::Lagging) {
+        // The follower must catch up from the log instead of a snapshot.
+        return Ok(config);
+    }
     // Small values, so that there are snapshots, comparisons of hashes and automatic replacements during a run.
     config.snapshot_every = 100;
     config.keep_log = 30;

@@ -38,6 +38,8 @@ pub(crate) enum MachineAction {
     Start { join: Vec<usize> },
     /// Turns the machine off, and erases its disk.
     Destroy,
+    /// Stops the node and keeps it from starting, or ends that with `None`.
+    HoldDown(Option<Stop>),
 }
 
 /// Why a node has ended by itself.
@@ -125,6 +127,7 @@ impl Nodes {
                     MachineAction::Start { join } => {
                         machine.lock().service = Some(Service { join, ..Service::default() })
                     }
+                    MachineAction::HoldDown(how) => self.hold_down(sim, node, how),
                     MachineAction::Destroy => {
                         self.stop(sim, node, Stop::PowerFailure);
                         let mut machine = machine.lock();

@@ -16,6 +16,16 @@ pub const SLOW_CASES: u64 = 6;
 /// The case with the longest round trip.
 const DISTANT_CASE: u64 = 4;
 
+/// The number of cases of [`Scenario::dns`].
+pub const DNS_CASES: u64 = 6;
+
+/// A fixed sequence of faults.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Script {
+    Dns,
+    Lagging,
+}
+
 /// What a run adds to the usual times. A round trip usually takes 10 to 20 ms, and a flush 2 ms.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Slowness {
@@ -72,6 +82,8 @@ pub struct Scenario {
     pub only_fails_over: bool,
     /// The links that are cut. The run then has no other fault.
     pub cuts: Option<Cuts>,
+    /// If set, the run has no other faults.
+    pub script: Option<Script>,
     /// The number of clients that compete for locks with the client library.
     pub clients: usize,
     /// Faults are injected for this time.
@@ -97,6 +109,7 @@ impl Scenario {
             slowness: Slowness::default(),
             only_fails_over: false,
             cuts: None,
+            script: None,
             clients: if is_long { 1 } else { 4 },
             fault_time: Duration::from_secs(if is_long { 220 } else { 25 }),
             recovery_time: Duration::from_secs(10),
@@ -179,6 +192,23 @@ impl Scenario {
             recovery_time: Duration::from_secs(60),
             ..Self::partition(seed)
         }
+    }
+
+    /// Returns a cluster whose DNS is slow, fails or changes its answers. Consecutive seeds go through the cases of `dns.rs`.
+    pub fn dns(seed: u64) -> Self {
+        Self {
+            changes_members: false,
+            is_long: false,
+            script: Some(Script::Dns),
+            fault_time: Duration::ZERO,
+            recovery_time: Duration::from_secs(120),
+            ..Self::new(seed)
+        }
+    }
+
+    /// Returns five voters whose leader is cut off from all but one, which lags far behind.
+    pub fn lagging(seed: u64) -> Self {
+        Self { nodes: 5, script: Some(Script::Lagging), ..Self::dns(seed) }
     }
 
     /// Returns the control for the checks of leases.

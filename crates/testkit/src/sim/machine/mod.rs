@@ -6,6 +6,7 @@
 mod clock;
 mod disk;
 mod files;
+mod names;
 mod network;
 mod panics;
 mod socket;
@@ -24,6 +25,7 @@ use self::clock::Timebase;
 pub use self::clock::now;
 pub(crate) use self::clock::{SimClock, WallOffset};
 pub(crate) use self::disk::{Interruption, SimDisk};
+pub(crate) use self::names::Dns;
 pub(crate) use self::network::Network;
 use super::dice::Dice;
 

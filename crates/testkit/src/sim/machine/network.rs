@@ -10,6 +10,7 @@ use bytes::BytesMut;
 use parking_lot::Mutex;
 
 use super::clock::now;
+use super::names::Names;
 use crate::sim::dice::Dice;
 
 /// A packet that didn't pass is sent again after this time.
@@ -39,6 +40,7 @@ pub(super) struct State {
     powered: BTreeSet<String>,
     loss: Loss,
     slowness: Slowness,
+    pub(super) names: Names,
     /// Each connection has the end that has opened it, and then the other one.
     pub(super) connections: BTreeMap<u64, [End; 2]>,
     next_connection: u64,
@@ -92,6 +94,7 @@ impl Network {
             powered: BTreeSet::new(),
             loss: Box::new(|_, _| false),
             slowness: Box::new(|_| (Duration::ZERO, None)),
+            names: Names::default(),
             connections: BTreeMap::new(),
             next_connection: 0,
             listeners: BTreeMap::new(),

@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use palisade_host::dns::Resolver;
 use palisade_host::{BoxFuture, BoxedIo, Listener, Net, SharedNet};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -16,9 +17,10 @@ use super::network::{Backlog, End, Network, Packet, wake};
 const UNREAD_BYTES_MAX: usize = 1 << 20;
 
 impl Network {
-    /// Returns the network as the machine with this name sees it.
+    /// Returns the network for a new process on the machine with this name.
     pub(crate) fn of(&self, machine: &str) -> SharedNet {
-        Arc::new(Interface { network: self.clone(), machine: machine.to_owned() })
+        let interface = Interface { network: self.clone(), machine: machine.to_owned() };
+        Arc::new(Resolver::new(Arc::new(interface), self.clone()))
     }
 }
 
@@ -27,13 +29,13 @@ struct Interface {
     machine: String,
 }
 
-fn split(address: &str) -> io::Result<(&str, u16)> {
+pub(super) fn split(address: &str) -> io::Result<(&str, u16)> {
     let parts = address.rsplit_once(':').and_then(|(machine, port)| Some((machine, port.parse().ok()?)));
     parts.ok_or_else(|| ErrorKind::InvalidInput.into())
 }
 
-/// Nodes count connections by address, so each machine needs its own. No packet ever goes there.
-fn ip_address(machine: &str) -> Ipv4Addr {
+/// Nodes count connections by address, so each machine needs its own. No real packet ever goes there.
+pub(super) fn ip_address(machine: &str) -> Ipv4Addr {
     let [high, low] = machine
         .bytes()
         .fold(0_u16, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into()))
@@ -52,8 +54,9 @@ impl Net for Interface {
 
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxedIo>> {
         Box::pin(async move {
-            let (machine, port) = split(address)?;
-            let id = self.network.0.lock().open(&self.machine, machine, port);
+            let address: SocketAddr = address.parse().map_err(io::Error::other)?;
+            let machine = self.network.0.lock().names.machine_at(address.ip());
+            let id = self.network.0.lock().open(&self.machine, &machine, address.port());
             let socket = Socket { network: self.network.clone(), id, side: 0 };
             let opened = |context: &mut Context<'_>| {
                 socket.poll(|own, _| match own {

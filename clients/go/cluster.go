@@ -27,6 +27,9 @@ const (
 	refusalMax = 3 * time.Second
 	// A node refuses a client immediately. So it has accepted a poll that was open for acceptedAfter.
 	acceptedAfter = 2 * time.Second
+	// A call keeps its connection to a node without a leader for electionPatience, or for balancerPatience if a new connection
+	// to the same endpoint may reach another node.
+	electionPatience, balancerPatience = 10 * time.Second, time.Second
 )
 
 // renewHedgeDelay returns the hedge delay of renewals and other calls that a healthy node answers immediately.
@@ -57,6 +60,8 @@ type limits struct {
 	outlastsOutages bool
 	// isPoll is set for a call that waits at the node.
 	isPoll bool
+	// grace is how long the other copies may continue after the call. Canceling them would close their connections.
+	grace time.Duration
 	// onFailure is called with the error of each failed copy. It can be nil.
 	onFailure func(*Error)
 }
@@ -94,13 +99,13 @@ func (c *cluster) call(ctx context.Context, operation string, body []byte, limit
 // Earlier copies stay open. If they were canceled after the hedge delay, no copy would ever finish on a slow network.
 func (c *cluster) hedge(parent context.Context, limits limits, try func(context.Context, *route) (*response, *Error)) (*response, *Error) {
 	ctx, cancel := context.WithCancel(parent)
-	defer cancel()
 	if limits.timeout > 0 {
 		defer time.AfterFunc(limits.timeout, cancel).Stop()
 	}
 	members := c.transport.members
-	routes, first := members.list()
-	attempts := attempts{nodes: make([]nodeState, len(routes)), next: first}
+	routes, began := members.list(), time.Now()
+	attempts := attempts{nodes: make([]nodeState, len(routes))}
+	defer attempts.end(cancel, limits.grace)
 	for node, route := range routes {
 		attempts.nodes[node].isLearned = route.isLearned()
 	}
@@ -122,7 +127,7 @@ func (c *cluster) hedge(parent context.Context, limits limits, try func(context.
 			}
 		}()
 		// Behind a load balancer, all learned addresses may be silent. They must not use up the lease.
-		if routes[node].isLearned() && node != first {
+		if routes[node].isLearned() && node != 0 {
 			return shorter(limits.hedgeDelay, hedgeDelayMax) / 4
 		}
 		return limits.hedgeDelay
@@ -134,24 +139,25 @@ func (c *cluster) hedge(parent context.Context, limits limits, try func(context.
 		case <-ctx.Done():
 			return nil, attempts.interrupted(limits.timeout)
 		case <-timer.C:
+			attempts.noteDNS(routes[0], limits)
 			timer.Reset(send())
 		case result := <-outcomes:
 			route := routes[result.node]
-			if result.node != first && (result.failure == nil || result.failure.isFinal()) {
+			if result.node != 0 && (result.failure == nil || result.failure.isFinal()) {
 				members.prefer(route)
 			}
 			if result.failure == nil {
 				if result.reply.Addresses != nil {
 					members.learn(result.reply.Addresses)
 				}
+				members.prefetch()
 				return result.reply, nil
 			}
 			// The context may be meant for a proxy, and not for the nodes behind it.
 			if route.isLearned() && result.failure.Name == tlsFailed {
 				result.failure = unreachable("%s", result.failure.Detail)
 			}
-			// Status 429 comes from a node that works. New handshakes would add to its load.
-			if !result.failure.isFinal() && result.failure.status != http.StatusTooManyRequests {
+			if !c.keepsConnection(route, result.failure, time.Since(began), limits) {
 				route.avoid(limits.isPoll)
 			}
 			// The first network error of a node adds no pause, so that even a short call tries all nodes.
@@ -164,6 +170,21 @@ func (c *cluster) hedge(parent context.Context, limits limits, try func(context.
 			timer.Stop()
 			timer = time.NewTimer(pause)
 		}
+	}
+}
+
+// keepsConnection reports whether a failure came from a node that works, or that only waits for an election. New handshakes
+// would add to its load. age is the time since the call began.
+func (c *cluster) keepsConnection(to *route, failure *Error, age time.Duration, limits limits) bool {
+	switch {
+	case failure.isFinal() || failure.status == http.StatusTooManyRequests:
+		return true
+	case failure.status < 500 || !failure.isFromCluster:
+		return false
+	case c.transport.members.isNode(to.endpoint):
+		return age < electionPatience
+	default:
+		return age < shorter(balancerPatience, limits.hedgeDelay)
 	}
 }
 
@@ -184,6 +205,32 @@ type attempts struct {
 	refusedSince time.Time
 	// mayBeQueued is set if a failed copy may have reached a node. Giving up could then lose a position in the lock's queue.
 	mayBeQueued bool
+	// lateDNS explains a call that has no failed copy, because its DNS lookups are still running. It can be nil.
+	lateDNS *Error
+}
+
+// end cancels the copies that are still open, after the grace period. The copy that has ended the call counts as open.
+func (a *attempts) end(cancel context.CancelFunc, grace time.Duration) {
+	open := 0
+	for _, node := range a.nodes {
+		open += node.openCopies
+	}
+	if open > 1 && grace > 0 {
+		time.AfterFunc(grace, cancel)
+	} else {
+		cancel()
+	}
+}
+
+func (a *attempts) noteDNS(first *route, limits limits) {
+	trouble := first.dnsTrouble()
+	if trouble == nil || a.clearestFailure() != nil {
+		return
+	}
+	a.lateDNS = unreachable("no node has responded, and %v", trouble)
+	if limits.onFailure != nil {
+		limits.onFailure(a.lateDNS)
+	}
 }
 
 // start chooses the node for the next copy, and counts the copy as open. It takes a node with the fewest open copies, in
@@ -254,6 +301,8 @@ func (a *attempts) interrupted(timeout time.Duration) *Error {
 	failure := *unreachable("no node responded within %v", timeout)
 	if clearest := a.clearestFailure(); clearest != nil {
 		failure = *clearest
+	} else if a.lateDNS != nil {
+		failure = *a.lateDNS
 	}
 	failure.hasTimedOut = true
 	return &failure

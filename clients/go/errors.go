@@ -36,6 +36,8 @@ type Error struct {
 	mayHaveArrived bool
 	// hasTimedOut is set if a call has ended only because its time was up.
 	hasTimedOut bool
+	// isFromCluster is set if a node has accepted the request as meant for its cluster.
+	isFromCluster bool
 }
 
 func (e *Error) Error() string { return "palisade: " + e.describe() }

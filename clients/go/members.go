@@ -13,6 +13,8 @@ const (
 	learnedMax = 16
 	// followInterval is how often the client tries to return to a leader that didn't respond.
 	followInterval = time.Minute
+	// After a failover, a client moves to the new leader at a random time between these two, which spreads the handshakes.
+	moveDelayMin, moveDelayMax = 2 * time.Second, 20 * time.Second
 )
 
 // addresses is the part of a response that says where the nodes are.
@@ -23,34 +25,77 @@ type addresses struct {
 }
 
 type members struct {
-	settings func() *settings
+	origin origin
 
 	mutex sync.Mutex
 	// routes begins with the configured endpoints. Its elements never change, so callers can use it without the mutex.
 	routes     []*route
 	configured int
-	// preferred is the endpoint that a call tries first.
-	preferred string
-	known     addresses
-	followed  time.Time
+	// A call tries the endpoint preferred first, and then standby, which may be empty (standby.go).
+	preferred, standby string
+	known              addresses
+	// The client next moves to the leader at followAt, and next uses its standby connection at standbyAt.
+	followAt, standbyAt time.Time
+	// turn selects the next candidate for the standby.
+	turn uint64
 }
 
-func newMembers(endpoints []string, settings func() *settings) *members {
-	m := &members{settings: settings, configured: len(endpoints)}
+func newMembers(endpoints []string, origin origin) *members {
+	m := &members{origin: origin, configured: len(endpoints), preferred: endpoints[0], turn: randomNumber()}
 	for _, endpoint := range endpoints {
-		m.routes = append(m.routes, newRoute(endpoint, "", settings))
+		m.routes = append(m.routes, newRoute(endpoint, "", origin))
 	}
 	return m
 }
 
-// list returns all routes, and the index of the preferred one.
-func (m *members) list() ([]*route, int) {
+// list returns all routes in the order in which a call tries them.
+func (m *members) list() []*route {
 	m.mutex.Lock()
 	defer m.mutex.Unlock()
-	if index := indexOf(m.routes, m.preferred); index >= 0 {
-		return m.routes, index
+	first := indexOf(m.routes, m.preferred)
+	if first < 0 {
+		first = 0
 	}
-	return m.routes, 0
+	routes := make([]*route, len(m.routes))
+	for index := range routes {
+		routes[index] = m.routes[(first+index)%len(routes)]
+	}
+	if index := indexOf(routes, m.standby); index > 1 {
+		routes[1], routes[index] = routes[index], routes[1]
+	}
+	return routes
+}
+
+// isNode reports whether an endpoint is the address of one particular node, and so not that of a load balancer.
+func (m *members) isNode(endpoint string) bool {
+	m.mutex.Lock()
+	defer m.mutex.Unlock()
+	for _, member := range m.known.Members {
+		if member == endpoint {
+			return len(m.known.Members) > 1
+		}
+	}
+	return false
+}
+
+// reachableLocked leaves out the learned routes, unless the context shows that the members' addresses work from here.
+func (m *members) reachableLocked() []*route {
+	for _, member := range m.known.Members {
+		if indexOf(m.routes[:m.configured], member) >= 0 {
+			return m.routes
+		}
+	}
+	return m.routes[:m.configured]
+}
+
+func (m *members) prefetch() {
+	m.mutex.Lock()
+	defer m.mutex.Unlock()
+	for _, route := range m.reachableLocked() {
+		if route.name != nil {
+			route.name.prefetch()
+		}
+	}
 }
 
 func (m *members) prefer(r *route) {
@@ -68,7 +113,7 @@ func (m *members) learn(named *addresses) {
 		routes := m.routes[:m.configured:m.configured]
 		for _, member := range named.Members {
 			if indexOf(routes, member) < 0 && len(routes) < m.configured+learnedMax {
-				routes = append(routes, newRoute(member, strconv.FormatInt(named.TokenBase, 10), m.settings))
+				routes = append(routes, newRoute(member, strconv.FormatInt(named.TokenBase, 10), m.origin))
 			}
 		}
 		for _, old := range m.routes[m.configured:] {
@@ -76,16 +121,20 @@ func (m *members) learn(named *addresses) {
 		}
 		m.routes = routes
 	}
-	isDue := named.Leader != m.known.Leader || time.Since(m.followed) > followInterval
-	if isDue && indexOf(m.routes[:m.configured], named.Leader) >= 0 {
-		m.preferred, m.followed = named.Leader, time.Now()
+	if m.known.Leader != "" && named.Leader != m.known.Leader {
+		m.followAt = time.Now().Add(randomBetween(moveDelayMin, moveDelayMax))
+	}
+	if time.Now().After(m.followAt) && indexOf(m.routes[:m.configured], named.Leader) >= 0 {
+		m.followAt = time.Now().Add(followInterval)
+		if m.preferred != named.Leader {
+			m.preferred, m.standby = named.Leader, m.preferred
+		}
 	}
 	m.known = *named
 }
 
 func (m *members) closeIdleConnections() {
-	routes, _ := m.list()
-	for _, route := range routes {
+	for _, route := range m.list() {
 		route.closeIdleConnections()
 	}
 }

@@ -8,9 +8,6 @@ import (
 	"time"
 )
 
-// tick is the time between two checks of the lease. A later check shows that the process was paused.
-const tick = 100 * time.Millisecond
-
 // broken explains the loss of a single lock that is within its maximum hold time.
 var broken = Error{
 	Name: "LOCK_BROKEN", Detail: "an admin has broken the lock", status: http.StatusGone,
@@ -34,32 +31,31 @@ type news struct {
 	pauseText string
 }
 
-// watch checks the lease until the session is over. That closes Done and cancels the contexts, even if a renewal is stuck.
-func (s *session) watch() {
-	ticker := time.NewTicker(tick)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-s.running.Done():
-			return
-		case <-ticker.C:
-		}
-		s.mutex.Lock()
-		s.checkLocked()
-		s.checkHoldsLocked(s.checked)
-		if s.isOpen && !s.isRenewing && !s.isOver() && s.lease.untilRenewal(s.checked) <= 0 {
-			s.isRenewing = true
-			go s.renew()
-		}
-		s.flushLocked()
-		s.mutex.Unlock()
+// onTick checks the lease, and starts a renewal if one is due. It returns false once the session is over.
+func (s *session) onTick(at instant) bool {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	if s.isOver() {
+		return false
 	}
+	// Another goroutine may have checked the lease since the clock was read.
+	if at.steady > s.checked.steady {
+		s.checkAtLocked(at)
+	}
+	s.checkHoldsLocked(s.checked)
+	if s.isOpen && !s.isRenewing && !s.isOver() && s.lease.untilRenewal(s.checked) <= 0 {
+		s.isRenewing = true
+		go s.renew()
+	}
+	s.flushLocked()
+	return true
 }
 
 // checkLocked returns the rest of the local lease. If that has run out, all locks are lost. A session that only waits continues,
 // because the cluster keeps it through an outage.
-func (s *session) checkLocked() time.Duration {
-	at := now()
+func (s *session) checkLocked() time.Duration { return s.checkAtLocked(now()) }
+
+func (s *session) checkAtLocked(at instant) time.Duration {
 	if pause := at.since(s.checked) - tick; pause > s.pause {
 		s.pause, s.pauseText = pause, describePause(s.checked, at, s.ttl)
 	}
@@ -82,8 +78,13 @@ func (s *session) renew() {
 	remaining, pause := s.checkLocked(), s.pause
 	fields := fmt.Sprintf(`"pause_ms":%d,"remaining_ms":%d`, pause.Milliseconds(), remaining.Milliseconds())
 	limits := limits{hedgeDelay: renewHedgeDelay(s.ttl), outlastsOutages: true, onFailure: s.noteFailure}
-	if s.pollLocked(fields, limits) && s.pause == pause {
+	limits.grace = 2 * limits.hedgeDelay
+	isRenewed := s.pollLocked(fields, limits)
+	if isRenewed && s.pause == pause {
 		s.pause, s.pauseText = 0, ""
+	}
+	if isRenewed && s.ttl <= standbyTTLMax {
+		s.cluster.transport.keepStandby(s.running)
 	}
 	s.isRenewing = false
 	s.mutex.Unlock()

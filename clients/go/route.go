@@ -6,14 +6,16 @@ package palisade
 import (
 	"context"
 	"crypto/tls"
+	"fmt"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"sync/atomic"
 	"time"
 )
 
 const (
-	// connectTimeout includes the TLS handshake.
+	// connectTimeout includes the TLS handshake, but not the DNS lookup.
 	connectTimeout = 5 * time.Second
 	// addressTimeout is the time after which a new connection tries the next address of its host.
 	addressTimeout = time.Second
@@ -23,7 +25,9 @@ const (
 )
 
 type route struct {
-	endpoint string
+	endpoint, host, port string
+	// name is nil if the host is an IP address.
+	name *hostName
 	// tokenBase is set if the cluster has named this address. From here, the address may lead to another cluster, which must
 	// refuse the request.
 	tokenBase string
@@ -36,11 +40,25 @@ type route struct {
 // A dialError means that the request wasn't sent.
 type dialError struct{ error }
 
-// newRoute returns a route that calls settings for each new connection.
-func newRoute(endpoint, tokenBase string, settings func() *settings) *route {
-	r := &route{endpoint: endpoint, tokenBase: tokenBase}
-	dial := func(ctx context.Context, _, endpoint string) (net.Conn, error) {
-		connection, err := r.dial(ctx, endpoint, settings().tls)
+// An origin is the client for which a route opens connections.
+type origin interface {
+	// identity returns whether the client uses TLS, and the token base of its cluster, which is empty until it is known.
+	identity() (hasTLS bool, tokenBase string)
+	reload() *settings
+}
+
+// A rememberedConn leads to an address that DNS hasn't confirmed. Its requests name the cluster, so that any other refuses them.
+type rememberedConn struct {
+	net.Conn
+	tokenBase string
+}
+
+func newRoute(endpoint, tokenBase string, origin origin) *route {
+	// An invalid endpoint fails when it is dialed.
+	host, port, _ := net.SplitHostPort(endpoint)
+	r := &route{endpoint: endpoint, host: host, port: port, name: hostNameOf(host), tokenBase: tokenBase}
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
+		connection, err := r.dial(ctx, origin)
 		if err != nil {
 			return nil, dialError{err}
 		}
@@ -76,20 +94,55 @@ func (r *route) closeIdleConnections() {
 	r.polls.CloseIdleConnections()
 }
 
-func (r *route) dial(ctx context.Context, endpoint string, config *tls.Config) (net.Conn, error) {
+// nameCluster adds the header with which another cluster refuses a request, if this route or the connection may lead to one.
+func (r *route) nameCluster(ctx context.Context, header http.Header) context.Context {
+	if r.isLearned() {
+		header.Set(tokenBaseHeader, r.tokenBase)
+	}
+	if r.isLearned() || r.name == nil {
+		return ctx
+	}
+	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) {
+		if remembered, ok := got.Conn.(rememberedConn); ok {
+			header.Set(tokenBaseHeader, remembered.tokenBase)
+		}
+	}})
+}
+
+// dnsTrouble returns an error if the host's lookups fail or are late.
+func (r *route) dnsTrouble() error {
+	if r.name == nil {
+		return nil
+	}
+	return r.name.trouble()
+}
+
+func (r *route) dial(ctx context.Context, origin origin) (connection net.Conn, err error) {
+	hasTLS, tokenBase := origin.identity()
+	addresses, isCurrent := []string{r.host}, true
+	if r.name != nil {
+		if addresses, isCurrent, err = r.name.resolve(ctx, hasTLS || tokenBase != ""); err != nil {
+			return nil, err
+		}
+	}
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	host, port, err := net.SplitHostPort(endpoint)
-	if err != nil {
-		return nil, err
+	if connection, err = r.dialTCP(ctx, addresses, isCurrent); err == nil && hasTLS {
+		connection, err = r.secure(ctx, connection, origin.reload().tls)
 	}
-	connection, err := r.dialTCP(ctx, host, port)
-	if err != nil || config == nil {
+	if trouble := r.dnsTrouble(); err != nil && trouble != nil {
+		return nil, fmt.Errorf("%w, and %v", err, trouble)
+	}
+	if err != nil || isCurrent || tokenBase == "" {
 		return connection, err
 	}
+	return rememberedConn{connection, tokenBase}, nil
+}
+
+func (r *route) secure(ctx context.Context, connection net.Conn, config *tls.Config) (net.Conn, error) {
 	if config.ServerName == "" {
 		config = config.Clone()
-		config.ServerName = host
+		config.ServerName = r.host
 	}
 	secured := tls.Client(connection, config)
 	if err := secured.HandshakeContext(ctx); err != nil {
@@ -99,16 +152,15 @@ func (r *route) dial(ctx context.Context, endpoint string, config *tls.Config) (
 	return secured, nil
 }
 
-func (r *route) dialTCP(ctx context.Context, host, port string) (connection net.Conn, err error) {
+func (r *route) dialTCP(ctx context.Context, addresses []string, isCurrent bool) (connection net.Conn, err error) {
 	first := r.firstAddress.Load()
-	addresses, err := net.DefaultResolver.LookupHost(ctx, host)
 	for tried := range addresses {
 		var dialer net.Dialer
-		if tried+1 < len(addresses) {
+		if tried+1 < len(addresses) || !isCurrent {
 			dialer.Timeout = addressTimeout
 		}
 		index := first + uint32(tried)
-		connection, err = dialer.DialContext(ctx, "tcp", net.JoinHostPort(addresses[index%uint32(len(addresses))], port))
+		connection, err = dialer.DialContext(ctx, "tcp", net.JoinHostPort(addresses[index%uint32(len(addresses))], r.port))
 		if err == nil {
 			r.firstAddress.CompareAndSwap(first, index)
 			break

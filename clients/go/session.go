@@ -126,7 +126,7 @@ func (s *session) add(a *acquisition) (ok, wasBusy bool) {
 		return false, time.Since(s.usedAt) < lingerTime
 	}
 	if s.lastNumber++; s.lastNumber == 1 {
-		go s.watch()
+		s.watch()
 	}
 	a.number = s.lastNumber
 	s.acquisitions[a.number] = a

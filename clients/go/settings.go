@@ -3,6 +3,7 @@
 package palisade
 
 import (
+	"bytes"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -24,6 +25,17 @@ type settings struct {
 	endpoints []string
 	tls       *tls.Config
 	token     string
+	// text is the content of the context, or nil if the settings also depend on other files.
+	text []byte
+}
+
+// isUnchanged spares a new connection from parsing the context again, which costs about as much as its TLS handshake.
+func (s *settings) isUnchanged() bool {
+	if s.text == nil {
+		return false
+	}
+	text, err := readText(s.path)
+	return err == nil && bytes.Equal(text, s.text)
 }
 
 // findSettings looks for the cluster in the order of docs/use/contexts.md.
@@ -127,6 +139,9 @@ func readSettings(path string) (*settings, error) {
 	var file contextFile
 	err = parseContext(text, &file)
 	found := &settings{path: path, endpoints: file.Endpoints}
+	if file.TokenFile == "" && file.CertificateFile == "" {
+		found.text = text
+	}
 	if err == nil {
 		found.tls, err = file.tlsConfig(path)
 	}

@@ -18,6 +18,9 @@ import (
 // responseBytesMax limits the body of a response. The largest real response, that of get_lock, is smaller.
 const responseBytesMax = 16 << 20
 
+// tokenBaseHeader identifies the cluster, in requests and in responses.
+const tokenBaseHeader = "Palisade-Token-Base"
+
 // reportOperation has a response without any field that the client reads.
 const reportOperation = "report_rejections"
 
@@ -99,13 +102,20 @@ func (r *response) lease() lease {
 type transport struct {
 	members  *members
 	settings atomic.Pointer[settings]
+	// tokenBase holds the header of the last successful response, as a string.
+	tokenBase atomic.Value
 }
 
 func newTransport(initial *settings) *transport {
 	t := &transport{}
 	t.settings.Store(initial)
-	t.members = newMembers(initial.endpoints, t.reload)
+	t.members = newMembers(initial.endpoints, t)
 	return t
+}
+
+func (t *transport) identity() (hasTLS bool, tokenBase string) {
+	tokenBase, _ = t.tokenBase.Load().(string)
+	return t.settings.Load().tls != nil, tokenBase
 }
 
 // reload reads the context file again, so that new credentials take effect without a restart. It never turns TLS on or off: it
@@ -113,7 +123,7 @@ func newTransport(initial *settings) *transport {
 // they can be while somebody replaces them.
 func (t *transport) reload() *settings {
 	previous := t.settings.Load()
-	if previous.tls == nil {
+	if previous.tls == nil || previous.isUnchanged() {
 		return previous
 	}
 	current, err := readSettings(previous.path)
@@ -133,7 +143,11 @@ func (t *transport) post(ctx context.Context, to *route, operation string, body 
 	if operation == reportOperation && reply.StatusCode == http.StatusOK {
 		return &response{}, nil
 	}
-	return decode(to.endpoint, reply.StatusCode, reply.content, reply.sent)
+	decoded, failure := decode(to.endpoint, reply.StatusCode, reply.content, reply.sent)
+	if failure != nil {
+		failure.isFromCluster = reply.Header.Get(tokenBaseHeader) != ""
+	}
+	return decoded, failure
 }
 
 // A message is an HTTP request that can go to any node. Each copy needs its own header.
@@ -158,15 +172,12 @@ func (t *transport) exchange(ctx context.Context, to *route, m message, limits l
 	if settings.tls != nil {
 		scheme = "https://"
 	}
-	request, err := http.NewRequestWithContext(ctx, m.method, scheme+endpoint+m.path, bytes.NewReader(m.body))
+	request, err := http.NewRequestWithContext(to.nameCluster(ctx, m.header), m.method, scheme+endpoint+m.path, bytes.NewReader(m.body))
 	if err != nil {
 		return rawResponse{}, explain(endpoint, dialError{err})
 	}
 	if request.Header = m.header; settings.token != "" {
 		request.Header.Set("Authorization", "Bearer "+settings.token)
-	}
-	if to.isLearned() {
-		request.Header.Set("Palisade-Token-Base", to.tokenBase)
 	}
 	sent := now()
 	reply, err := to.pool(limits.isPoll).RoundTrip(request)
@@ -180,6 +191,9 @@ func (t *transport) exchange(ctx context.Context, to *route, m message, limits l
 	}
 	if _, err := content.ReadFrom(io.LimitReader(reply.Body, responseBytesMax)); err != nil {
 		return rawResponse{}, explain(endpoint, err)
+	}
+	if tokenBase := reply.Header.Get(tokenBaseHeader); reply.StatusCode == http.StatusOK && tokenBase != "" && tokenBase != "0" {
+		t.tokenBase.Store(tokenBase)
 	}
 	if reply.StatusCode == http.StatusUnauthorized {
 		t.reload()

@@ -30,6 +30,11 @@ const COPIES_MAX = 2;
 const REFUSAL_MAX_MS = 3_000;
 /** A node refuses a client immediately. So it has accepted a poll that was open for this long. */
 const ACCEPTED_MS = 2_000;
+/** How long a call keeps its connection to a node without a leader. */
+const ELECTION_PATIENCE_MS = 10_000;
+/** Replaces that time if a new connection to the same endpoint may reach another node. */
+const BALANCER_PATIENCE_MS = 1_000;
+const STANDBY_TIMEOUT_MS = 5_000;
 
 /** Returns the hedge delay of renewals and other calls that a healthy node answers immediately. */
 export function renewHedgeDelay(ttl) {
@@ -75,8 +80,9 @@ export class Cluster {
    *
    * `hedgeDelay` is how long the call waits for one node before it also asks the next. The other options can be omitted.
    * `outlastsOutages` lets the call continue while no node is reachable. `onFailure` is called for each failed copy.
+   * `grace` is how long the other copies may continue after the call, because canceling them closes their connections.
    */
-  async call(operation, content, { hedgeDelay, timeout, signal, outlastsOutages, onFailure, isPoll }) {
+  async call(operation, content, { hedgeDelay, timeout, signal, outlastsOutages, onFailure, isPoll, grace }) {
     if (signal?.aborted) return { error: signal.reason };
     const nodes = this.#members.list();
     const attempts = new Attempts(nodes, outlastsOutages);
@@ -85,9 +91,13 @@ export class Cluster {
     const copyLimits = { signal: done.signal, timeout: hedgeDelay + CALL_TIMEOUT_MS, isPoll };
     let pause = 0;
     let nextCopy, deadline, abort;
+    let hasEnded = false;
+    const callBegan = now().steady;
     try {
       return await new Promise((resolve) => {
         const sendCopy = async () => {
+          const lateDns = onFailure && !attempts.clearestError() && attempts.openCopies() > 0 && this.#dnsError(nodes[0]);
+          if (lateDns) onFailure(lateDns);
           const node = attempts.start();
           const isFallback = node?.endpoint !== nodes[0].endpoint;
           // Behind a load balancer, all learned addresses may be silent. They must not use up the lease.
@@ -97,17 +107,19 @@ export class Cluster {
           if (node.openCopies > 1) this.#transport.avoid(node.endpoint, isPoll);
           const began = now().steady;
           const outcome = await this.#transport.post(node, operation, content, copyLimits);
-          if (done.signal.aborted) return;
+          if (hasEnded) return;
           if (!outcome.error || outcome.isFinal) {
             if (isFallback) this.#members.preferred = node.endpoint;
             if (outcome.body?.addresses) this.#members.learn(outcome.body.addresses);
+            for (const { endpoint } of this.#members.reachable()) this.#transport.nameOf(endpoint)?.prefetch();
             return resolve(outcome);
           }
           // The context may be meant for a proxy, and not for the nodes behind it.
           if (node.tokenBase && outcome.error.code === "TLS_FAILED") outcome.error = unreachable(outcome.error.detail);
           onFailure?.(outcome.error);
-          // Status 429 comes from a node that works. New handshakes would add to its load.
-          if (outcome.status !== 429) this.#transport.avoid(node.endpoint, isPoll);
+          if (!this.#keepsConnection(node, outcome, now().steady - callBegan, hedgeDelay)) {
+            this.#transport.avoid(node.endpoint, isPoll);
+          }
           // The first network error of a node adds no pause, so that even a short call tries all nodes.
           if (outcome.status || node.error) pause = nextPause(pause, hedgeDelay);
           const error = attempts.fail(node, outcome, isPoll && now().steady - began >= ACCEPTED_MS);
@@ -117,7 +129,8 @@ export class Cluster {
         };
         const giveUp = () =>
           resolve({
-            error: attempts.clearestError() ?? unreachable(`no node responded within ${Math.round(timeout)} ms`),
+            error: attempts.clearestError() ?? this.#dnsError(nodes[0]) ??
+              unreachable(`no node responded within ${Math.round(timeout)} ms`),
             hasTimedOut: true,
           });
         if (timeout) deadline = setTimeout(giveUp, timeout);
@@ -129,9 +142,44 @@ export class Cluster {
       clearTimeout(nextCopy);
       clearTimeout(deadline);
       signal?.removeEventListener("abort", abort);
-      done.abort("the call has ended");
+      hasEnded = true;
+      // The copy that has ended the call still counts as open.
+      if (grace && attempts.openCopies() > 1 && !signal?.aborted) abortLater(done, grace, signal);
+      else done.abort("the call has ended");
     }
   }
+
+  /** Opens or uses a connection to a second node if that is due, so that a renewal needs no TLS handshake after a failover. */
+  async keepStandby(signal) {
+    const node = !signal.aborted && this.#members.dueStandby();
+    if (!node) return;
+    // Any principal may make this call, and a follower answers it without the leader.
+    const { error } = await this.#transport.post(node, "me", "{}", { signal, timeout: STANDBY_TIMEOUT_MS });
+    this.#members.standby = error ? undefined : node.endpoint;
+  }
+
+  /** Returns whether a failure came from a node that works, or only waits for an election. New handshakes would add to its load. */
+  #keepsConnection({ endpoint }, { status, isFromCluster }, callAge, hedgeDelay) {
+    const patience = this.#members.isNode(endpoint) ? ELECTION_PATIENCE_MS : Math.min(BALANCER_PATIENCE_MS, hedgeDelay);
+    return status === 429 || (status >= 500 && isFromCluster && callAge < patience);
+  }
+
+  /** Explains a call that has no failed copy yet, because its DNS lookups are still running. */
+  #dnsError({ endpoint }) {
+    const trouble = this.#transport.nameOf(endpoint)?.trouble();
+    return trouble ? unreachable(`no node has responded, and ${trouble}`) : undefined;
+  }
+}
+
+/** Aborts after the delay, or as soon as the signal does. */
+function abortLater(controller, delay, signal) {
+  const abort = () => {
+    clearTimeout(timer);
+    signal?.removeEventListener("abort", abort);
+    controller.abort("the call has ended");
+  };
+  const timer = setTimeout(abort, delay);
+  signal?.addEventListener("abort", abort);
 }
 
 /** Remembers what happened to the copies of one call. */
@@ -158,6 +206,10 @@ class Attempts {
     node.openCopies++;
     this.#nodes = [...this.#nodes.filter((other) => other !== node), node];
     return node;
+  }
+
+  openCopies() {
+    return this.#nodes.reduce((sum, node) => sum + node.openCopies, 0);
   }
 
   /** Records a failed copy. Returns an error if the call must end. */

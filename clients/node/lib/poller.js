@@ -11,6 +11,8 @@ import { between, describePause, Lease, now } from "./lease.js";
 
 /** The time between two checks of the lease. A later check shows that the process was paused. */
 const TICK_MS = 100;
+/** The longest TTL that gets a standby connection. Longer leases leave enough time for a handshake. */
+const STANDBY_TTL_MAX_MS = 60_000;
 
 export class Poller {
   /** It is undefined until the session is open. @type {Lease | undefined} */
@@ -119,7 +121,9 @@ export class Poller {
     /** @type {Limits} */
     const limits = { hedgeDelay: renewHedgeDelay(session.ttl), onFailure: (error) => (session.failure = error) };
     this.#isRenewing = true;
-    if (await this.#poll(report, limits) && this.#pause === pause) this.#pause = { time: 0 };
+    const isRenewed = await this.#poll(report, { ...limits, grace: 2 * limits.hedgeDelay });
+    if (isRenewed && this.#pause === pause) this.#pause = { time: 0 };
+    if (isRenewed && session.ttl <= STANDBY_TTL_MAX_MS) session.cluster.keepStandby(this.#stopped.signal);
     this.#isRenewing = false;
   }
 

@@ -41,17 +41,23 @@ function parse(text) {
  */
 function isSuccess(body, operation) {
   if (operation === "get_status") return typeof body?.cluster_id === "string";
+  if (operation === "me") return typeof body?.principal === "string";
   if (operation === "check_sequencer") return typeof body?.result?.message === "string";
   if (operation === "report_rejections") return isListOfObjects([body]);
   if (body?.lock) return isListOfObjects(body.lock.slots);
   if (body?.revision) return true;
   const { granted, queued = [], failed = [], also_granted = [], active, addresses } = body ?? {};
   if (active && !Array.isArray(active.numbers)) return false;
-  if (addresses && !Array.isArray(addresses.members)) return false;
+  if (addresses && !isListOfTexts(addresses.members)) return false;
   return isListOfObjects(granted) && isListOfObjects(queued) && isListOfObjects(failed) && Array.isArray(also_granted);
 }
 
 /** @param {unknown} list */
 function isListOfObjects(list) {
   return Array.isArray(list) && list.every((item) => typeof item === "object" && item !== null);
+}
+
+/** @param {unknown} list */
+function isListOfTexts(list) {
+  return Array.isArray(list) && list.every((item) => typeof item === "string");
 }

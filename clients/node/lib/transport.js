@@ -2,17 +2,17 @@
 // It uses neither proxies nor redirects, so only the nodes see the access token.
 
 import { Buffer } from "node:buffer";
-import dns from "node:dns";
 import http from "node:http";
 import net from "node:net";
 import tls from "node:tls";
 import { clearTimeout, setTimeout } from "./clock.js";
 import { isDenial, PalisadeError, unreachable } from "./errors.js";
 import { now } from "./lease.js";
+import { hostNameOf } from "./names.js";
 import { decode } from "./response.js";
 import { readSettings } from "./settings.js";
 
-/** The time limit for opening a connection, including the TLS handshake. */
+/** The time limit for opening a connection, including the TLS handshake, but not the DNS lookup. */
 const CONNECT_TIMEOUT_MS = 5_000;
 /** The time after which a new connection tries the next address of its host. */
 const ADDRESS_TIMEOUT_MS = 1_000;
@@ -33,6 +33,10 @@ export class Transport {
   #routes = new Map();
   /** The sockets that finished connecting. A request that failed on any other socket can't have reached a node. */
   #connected = new WeakSet();
+  /** The token base in the last successful response. */
+  #tokenBase;
+  /** For each socket to an address that DNS hasn't confirmed, the token base with which any other cluster refuses its requests. */
+  #remembered = new WeakMap();
 
   constructor(settings) {
     this.#settings = settings;
@@ -45,6 +49,11 @@ export class Transport {
     closeIdle(isPoll ? route.polls : route.calls);
   }
 
+  /** Returns the endpoint's `HostName`, or undefined for an IP address. */
+  nameOf(endpoint) {
+    return this.#route(endpoint).name;
+  }
+
   closeIdle() {
     this.#routes.forEach(({ calls, polls }) => [calls, polls].forEach(closeIdle));
   }
@@ -53,7 +62,7 @@ export class Transport {
    * Returns `{ body, sent }` or `{ error, status, isFinal, mayHaveArrived }`. It never rejects.
    *
    * `sent` is when the request was sent. `isFinal` means that every node would return this error. `mayHaveArrived` means that the
-   * request may have taken effect.
+   * request may have taken effect. `isFromCluster` is added if a node has accepted the request as meant for its cluster.
    */
   async post({ endpoint, tokenBase }, operation, content, { signal, timeout, isPoll }) {
     const sent = now();
@@ -67,17 +76,24 @@ export class Transport {
       if (tokenBase) request.setHeader("Palisade-Token-Base", tokenBase);
       request.setHeader("Content-Type", "application/json");
       if (this.#settings.token) request.setHeader("Authorization", `Bearer ${this.#settings.token}`);
-      request.on("socket", (assigned) => (socket = assigned));
-      const response = await exchange(request, content);
+      request.on("socket", (assigned) => {
+        socket = assigned;
+        // A new socket doesn't know yet whether its address is a remembered one.
+        if (this.#connected.has(socket)) this.#send(request, socket, content);
+        else socket.once("connect", () => this.#send(request, socket, content));
+      });
+      const response = await responseTo(request);
       const text = await readBody(response);
+      const theirBase = response.headers["palisade-token-base"];
+      if (response.statusCode === 200 && Number(theirBase) > 0) this.#tokenBase = theirBase;
       if (response.statusCode === 401) {
         this.#reload();
         // A new client certificate only takes effect on a new connection.
         this.closeIdle();
       }
-      return { sent, ...decode(endpoint, response.statusCode, text, operation) };
+      return { sent, isFromCluster: theirBase !== undefined, ...decode(endpoint, response.statusCode, text, operation) };
     } catch (cause) {
-      const error = explain(endpoint, cause, socket);
+      const error = explain(endpoint, cause, socket, this.nameOf(endpoint)?.trouble());
       return { error, mayHaveArrived: this.#connected.has(socket) && !isDenial(error) };
     } finally {
       clearTimeout(timer);
@@ -85,24 +101,38 @@ export class Transport {
     }
   }
 
+  #send(request, socket, content) {
+    if (this.#remembered.has(socket)) request.setHeader("Palisade-Token-Base", this.#remembered.get(socket));
+    request.end(content);
+  }
+
   #route(endpoint) {
     if (!this.#routes.has(endpoint)) {
       const pool = () => {
         const agent = new http.Agent({ keepAlive: true, maxFreeSockets: IDLE_CONNECTIONS_MAX, timeout: IDLE_TIMEOUT_MS });
         // The agent is only the connection pool. `#connect` adds TLS, so requests use `http://` URLs even with TLS.
-        agent.createConnection = (options) => this.#connect(options, this.#route(endpoint).firstAddress);
+        agent.createConnection = (options) => this.#connect(options, this.#route(endpoint));
         return agent;
       };
-      this.#routes.set(endpoint, { calls: pool(), polls: pool(), firstAddress: 0 });
+      this.#routes.set(endpoint, { calls: pool(), polls: pool(), firstAddress: 0, name: hostNameOf(endpoint) });
     }
     return this.#routes.get(endpoint);
   }
 
-  #connect({ host, port }, firstAddress) {
+  #connect({ host, port }, route) {
     this.#reload();
     const { secureContext, serverName } = this.#settings;
     const name = serverName ?? host;
-    const lookup = lookUpFrom(firstAddress);
+    const lookup = (_, options, done) =>
+      this.#lookUp(route).then(({ addresses, isCurrent }) => {
+        if (socket.destroyed) return;
+        if (!isCurrent && this.#tokenBase) this.#remembered.set(socket, this.#tokenBase);
+        if (!isCurrent) limitTime(socket, "connect", addresses.length * ADDRESS_TIMEOUT_MS);
+        limitTime(socket, ready, CONNECT_TIMEOUT_MS);
+        if (options.all) done(null, addresses);
+        else done(null, addresses[0].address, addresses[0].family);
+      }, done);
+    const ready = secureContext ? "secureConnect" : "connect";
     const target = { host, port, lookup, autoSelectFamily: true, autoSelectFamilyAttemptTimeout: ADDRESS_TIMEOUT_MS };
     const socket = !secureContext ? net.connect(target) : tls.connect({
       ...target,
@@ -112,13 +142,16 @@ export class Transport {
       // Otherwise NODE_TLS_REJECT_UNAUTHORIZED=0 would send the access token to anybody.
       rejectUnauthorized: true,
     });
-    const timer = setTimeout(() => socket.destroy(new Error("the connection timed out")), CONNECT_TIMEOUT_MS);
-    socket.once("close", () => clearTimeout(timer));
-    socket.once(secureContext ? "secureConnect" : "connect", () => {
-      clearTimeout(timer);
-      this.#connected.add(socket);
-    });
+    if (net.isIP(host)) limitTime(socket, ready, CONNECT_TIMEOUT_MS);
+    socket.once(ready, () => this.#connected.add(socket));
     return socket.setNoDelay(true);
+  }
+
+  /** Returns the addresses of a route, beginning with the one that a new connection tries first. */
+  async #lookUp({ name, firstAddress }) {
+    const { addresses, isCurrent } = await name.resolve(Boolean(this.#settings.secureContext || this.#tokenBase));
+    const first = firstAddress % addresses.length;
+    return { addresses: [...addresses.slice(first), ...addresses.slice(0, first)], isCurrent };
   }
 
   /** Reads the context file again, so that new credentials take effect without a restart. It never turns TLS off. */
@@ -137,24 +170,21 @@ function closeIdle(agent) {
   for (const idle of Object.values(agent.freeSockets).flat()) idle.destroy();
 }
 
-/** Returns a replacement for `dns.lookup` whose list of addresses starts at this index. */
-function lookUpFrom(index) {
-  return (host, options, done) =>
-    dns.lookup(host, options, (error, found, family) => {
-      if (!Array.isArray(found)) return done(error, found, family);
-      done(error, [...found.slice(index % found.length), ...found.slice(0, index % found.length)]);
-    });
+/** Destroys a socket unless it emits this event in time. */
+function limitTime(socket, event, limit) {
+  const timer = setTimeout(() => socket.destroy(new Error("the connection timed out")), limit);
+  for (const end of [event, "close"]) socket.once(end, () => clearTimeout(timer));
 }
 
-/** Sends the request, and returns the head of its response. Node.js skips responses with status 1xx, except for 101. */
-function exchange(request, content) {
+/** Returns the head of the response. Node.js skips responses with status 1xx, except for 101. */
+function responseTo(request) {
   return new Promise((resolve, reject) => {
     // Without this listener, the request would end with neither a response nor an error.
     request.on("upgrade", (_, socket) => {
       socket.destroy();
       reject(new Error("it has switched to another protocol"));
     });
-    request.on("response", resolve).on("error", reject).end(content);
+    request.on("response", resolve).on("error", reject);
   });
 }
 
@@ -170,8 +200,9 @@ async function readBody(response) {
 }
 
 /** Turns a connection error into TLS_FAILED or UNAVAILABLE. */
-function explain(endpoint, cause, socket) {
-  const text = cause.reason || cause.message || cause.code;
+function explain(endpoint, cause, socket, dnsTrouble) {
+  const reason = cause.reason || cause.message || cause.code;
+  const text = dnsTrouble && dnsTrouble !== reason ? `${reason}, and ${dnsTrouble}` : reason;
   if (/wrong version number|packet length too long/.test(text)) {
     const detail = `${endpoint} runs without TLS, but the context has a CA certificate`;
     return new PalisadeError("TLS_FAILED", detail, "Connect with endpoints only, or start the node with TLS.");

@@ -36,6 +36,7 @@ export interface Cluster {
     content: string,
     limits: Limits,
   ): Promise<Success<Operation> | Failure>;
+  keepStandby(signal: AbortSignal): Promise<void>;
 }
 
 /** `Cluster.call` in cluster.js explains these. */
@@ -46,6 +47,7 @@ export interface Limits {
   outlastsOutages?: boolean;
   onFailure?: (error: PalisadeError) => void;
   isPoll?: boolean;
+  grace?: number;
 }
 
 /** A reading of both clocks of lease.js. */

@@ -31,11 +31,19 @@ class Message(NamedTuple):
     body: bytes
     # The connection can carry another request.
     is_reusable: bool
+    # The header Palisade-Token-Base, or 0.
+    token_base: int = 0
 
 
 async def read_message(reader: asyncio.StreamReader) -> Message:
     """Raises `ValueError`, `EOFError`, `OSError` or `LimitOverrunError`, after which the connection must be closed."""
     head = await _read_final_head(reader)
+    message = await _read_body(reader, head)
+    token_base = head.headers.get("palisade-token-base", "").strip()
+    return message._replace(token_base=int(token_base)) if token_base.isdecimal() else message
+
+
+async def _read_body(reader: asyncio.StreamReader, head: Head) -> Message:
     options = head.items_of("connection")
     is_reusable = "close" not in options and (not head.is_old or "keep-alive" in options)
     if head.status in (204, 304):

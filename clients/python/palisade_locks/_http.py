@@ -11,11 +11,13 @@ from typing import Any
 from ._clock import monotonic
 from ._context import Context
 from ._framing import read_message
-from ._threads import run_in_thread, unpatched
+from ._names import Addresses, HostName
+from ._threads import unpatched
 
 Document = dict[str, Any]
 
 IDLE_CONNECTIONS_MAX = 32
+NAMES_MAX = 1024
 # Maximum number of concurrent handshakes or reads of a process, per node and purpose. Hundreds would delay all renewals.
 PERMITS_MAX = 2
 # A connection that was idle for longer isn't reused, because firewalls silently drop idle connections.
@@ -31,12 +33,16 @@ class Connection:
     last_used: float = field(default_factory=monotonic)
     # A poll that waits has its own connection. If the process runs out of files, it can't take that of the renewals.
     is_poll: bool = False
+    # Set if DNS hasn't confirmed the address. With this token base in each request, any other cluster refuses it.
+    expected_base: int = 0
+    # The token base in the last response, or 0 if no node has accepted the request as meant for its cluster.
+    received_base: int = 0
 
     async def post(self, operation: str, body: bytes, token_base: int = 0) -> tuple[int, Document]:
         """Returns status and document. Raises `OSError` or `ValueError`, after which the connection must be closed."""
         head = f"POST /v1/{operation} HTTP/1.1\r\nHost: {self.endpoint}\r\n"
         head += f"Content-Type: application/json\r\nContent-Length: {len(body)}\r\n"
-        if token_base:
+        if token_base := token_base or self.expected_base:
             head += f"Palisade-Token-Base: {token_base:d}\r\n"
         # The access token stays out of local variables, because error trackers record them.
         self.writer.write((head + self._authorization() + "\r\n").encode() + body)
@@ -64,6 +70,7 @@ class Connection:
         if not message.is_reusable or message.status == 413:
             self.close()
         self.last_used = monotonic()
+        self.received_base = message.token_base
         return message.status, parse_body(operation, message.status, message.body)
 
 
@@ -75,7 +82,7 @@ class Pool:
         self._sockets: weakref.WeakSet[socket.socket] = weakref.WeakSet()
         # For each endpoint, the index of the address of its host that a new connection tries first.
         self._first_addresses: dict[str, int] = {}
-        self._lookups: dict[tuple[str, str], asyncio.Future[Any]] = {}
+        self._names: dict[str, HostName] = {}
         self._permits: weakref.WeakValueDictionary[tuple[str, str], asyncio.Semaphore] = weakref.WeakValueDictionary()
 
     def permit(self, endpoint: str, purpose: str) -> asyncio.Semaphore:
@@ -111,22 +118,30 @@ class Pool:
             self._idle.remove(connection)
             connection.close()
 
-    async def open(self, endpoint: str, context: Context) -> Connection:
-        host, _, port = endpoint.rpartition(":")
-        host, tls = host.strip("[]"), context.tls()
-        name = (context.server_name or host) if tls else None
-        streams = await asyncio.open_connection(sock=await self._connect(endpoint, host, port), ssl=tls, server_hostname=name)
-        return Connection(endpoint, context, *streams)
+    def name_of(self, endpoint: str) -> HostName:
+        if endpoint not in self._names:
+            if len(self._names) >= NAMES_MAX:
+                del self._names[next(iter(self._names))]
+            self._names[endpoint] = HostName(endpoint)
+        return self._names[endpoint]
+
+    async def open(self, endpoint: str, context: Context, token_base: int = 0) -> Connection:
+        """`token_base` identifies the client's cluster, and is 0 until it is known."""
+        name, tls = self.name_of(endpoint), context.tls()
+        addresses, is_current = await name.resolve(can_verify=bool(tls or token_base))
+        connected = await self._connect(endpoint, addresses, is_current=is_current)
+        server_name = (context.server_name or name.host) if tls else None
+        streams = await asyncio.open_connection(sock=connected, ssl=tls, server_hostname=server_name)
+        return Connection(endpoint, context, *streams, expected_base=0 if is_current else token_base)
 
     def close_in_child(self) -> None:
         """Closes the inherited sockets after a fork. It sends nothing, because the parent still uses the TLS sessions."""
         for inherited in list(self._sockets):
             inherited.close()
 
-    async def _connect(self, endpoint: str, host: str, port: str) -> socket.socket:
+    async def _connect(self, endpoint: str, addresses: Addresses, *, is_current: bool) -> socket.socket:
         first = self._first_addresses.get(endpoint, 0)
-        addresses = await self._resolve(host, port)
-        failure = OSError(f"{host} has no address")
+        failure = OSError(f"{endpoint} has no address")
         for tried in range(len(addresses)):
             family, kind, protocol, _, address = addresses[(first + tried) % len(addresses)]
             try:
@@ -135,7 +150,7 @@ class Pool:
                     self._sockets.add(new)
                     new.setblocking(False)
                     # A host name can resolve to several nodes, and one may be down. So try the next address after 1 s.
-                    async with asyncio.timeout(1 if tried + 1 < len(addresses) else None):
+                    async with asyncio.timeout(1 if tried + 1 < len(addresses) or not is_current else None):
                         await asyncio.get_running_loop().sock_connect(new, address)
                     cleanup.pop_all()
                     if tried:
@@ -144,34 +159,6 @@ class Pool:
             except OSError as error:
                 failure = error
         raise failure
-
-    async def _resolve(self, host: str, port: str) -> Any:
-        """Resolves a host name in a new thread. Concurrent lookups of the same host and port share that thread.
-
-        `loop.getaddrinfo` would use a thread pool that stops when the main thread ends, while other threads may still hold locks.
-        """
-        getaddrinfo = unpatched(socket, "getaddrinfo")
-        with contextlib.suppress(socket.gaierror):
-            return getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
-        loop = asyncio.get_running_loop()
-
-        def look_up() -> None:
-            result: object
-            try:
-                result = getaddrinfo(host, port, type=socket.SOCK_STREAM)
-            except OSError as error:
-                result = error
-            # The engine may have ended.
-            with contextlib.suppress(RuntimeError):
-                loop.call_soon_threadsafe(lambda: self._lookups.pop((host, port)).set_result(result))
-
-        if (host, port) not in self._lookups:
-            self._lookups[host, port] = loop.create_future()
-            run_in_thread(look_up)
-        result = await asyncio.shield(self._lookups[host, port])
-        if isinstance(result, OSError):
-            raise result
-        return result
 
 
 def parse_body(operation: str, status: int, body: bytes) -> Document:

@@ -38,6 +38,10 @@ ACCEPTED_SECONDS = 2
 # A second copy for the same node uses a new connection, in case the first one is dead. This matters if the only endpoint is a
 # load balancer.
 COPIES_PER_NODE_MAX = 2
+# How long a call keeps its connection to a node without a leader.
+ELECTION_SECONDS = 10
+# Replaces that time if a new connection to the same endpoint may reach another node.
+BALANCER_SECONDS = 1
 
 
 @dataclass
@@ -47,6 +51,8 @@ class Response:
     sent: Moment
     status: int
     document: Document
+    # 0 unless a node has accepted the request as meant for its cluster.
+    token_base: int = 0
 
     @property
     def action(self) -> Action:
@@ -71,6 +77,20 @@ class Nodes:
         self.members = Members(self.context.endpoints)
         # Fences ask for this only if the cluster signs no sequencers.
         self.cluster_id: str | None = None
+        # The token base in the last successful response.
+        self._token_base = 0
+
+    async def open(self, endpoint: str) -> Connection:
+        self.context = self.context.read_again()
+        return await engine().pool.open(endpoint, self.context, self._token_base)
+
+    def learn(self, response: Response) -> None:
+        if response.status == 200 and response.token_base:
+            self._token_base = response.token_base
+        if addresses := response.document.get("addresses"):
+            self.members.learn(addresses)
+        for endpoint in self.members.reachable():
+            engine().pool.name_of(endpoint).prefetch()
 
     async def ask(self, operation: str, fields: Document, *, is_idempotent: bool = True, patience: float = 0) -> Document:
         """Returns the result of an operation, or raises its error. It waits out an outage of up to `patience` seconds."""
@@ -144,6 +164,7 @@ class Call:
         self._errors: dict[str, PalisadeError] = {}
         self._copies: dict[asyncio.Task[Response | None], Copy] = {}
         self._has_warned = False
+        self._began = monotonic()
         self._failing_since: float | None = None
         self._is_last_error_denial = False
         # The number of copies that may have taken effect. Those refused for a bad credential or missing TLS don't count.
@@ -158,9 +179,10 @@ class Call:
                 response = await self._wait(self._start(next(order)))
                 if response:
                     self._errors.clear()
-                    if addresses := response.document.get("addresses"):
-                        self._nodes.members.learn(addresses)
+                    self._nodes.learn(response)
                     return response
+                if self._on_failure and not self._errors and engine().pool.name_of(self._endpoints[0]).trouble():
+                    self._on_failure(self.failure())
                 if self._has_failed_everywhere():
                     self._failing_since = self._failing_since or monotonic()
                     if monotonic() - self._failing_since > REFUSED_SECONDS:
@@ -186,11 +208,15 @@ class Call:
         error = min(self._errors.values(), key=lambda error: ranks.get(error.name, 0), default=None)
         if error and error.name != "UNAVAILABLE":
             return error
-        details = {endpoint: error.detail for endpoint, error in self._errors.items()}
-        nodes = ", ".join(f"{node} ({details.get(node) or 'no response'})" for node in self._nodes.context.endpoints)
+        nodes = ", ".join(f"{node} ({self._describe(node)})" for node in self._nodes.context.endpoints)
         return PalisadeError(
             "UNAVAILABLE", f"no node answered: {nodes}", "Check the context, or start a test cluster with `palisade dev`."
         )
+
+    def _describe(self, endpoint: str) -> str:
+        detail = self._errors[endpoint].detail if endpoint in self._errors else ""
+        reasons = dict.fromkeys([detail, engine().pool.name_of(endpoint).trouble()])
+        return ", and ".join(filter(None, reasons)) or "no response"
 
     def _give_up_or_warn(self) -> None:
         """Raises the error if the call should give up, now that all nodes fail. Otherwise the call keeps trying."""
@@ -241,12 +267,12 @@ class Call:
 
     async def _try(self, copy: Copy, *, may_reuse: bool) -> Response | None:
         """Returns a final response of one node, or records its error."""
-        is_busy = False
+        keeps_connection = False
         try:
             response = await self._exchange(copy, may_reuse=may_reuse)
             if response.action != "another node":
                 return response
-            error, is_busy = response.error(), response.status == 429
+            error, keeps_connection = response.error(), self._keeps_connection(copy.endpoint, response)
         except ssl.SSLError as cause:
             reason = "the node runs without TLS" if "WRONG_VERSION_NUMBER" in str(cause) else cause
             error = PalisadeError(
@@ -263,10 +289,15 @@ class Call:
             self._note_error(copy, error)
             if self._on_failure:
                 self._on_failure(self.failure())
-            # Status 429 comes from a node that works. New handshakes would add to its load.
-            if not is_busy:
+            if not keeps_connection:
                 engine().pool.avoid(copy.endpoint, is_poll=self._is_poll)
         return None
+
+    def _keeps_connection(self, endpoint: str, response: Response) -> bool:
+        """Returns whether an error came from a node that works, or only waits for an election. Handshakes would add to its load."""
+        patience = ELECTION_SECONDS if self._nodes.members.is_node(endpoint) else min(BALANCER_SECONDS, self._hedge_delay)
+        is_election = response.status >= 500 and response.token_base > 0 and monotonic() - self._began < patience
+        return response.status == 429 or is_election
 
     def _note_error(self, copy: Copy, error: PalisadeError) -> None:
         self._errors[copy.endpoint] = error
@@ -281,10 +312,9 @@ class Call:
         async with pool.permit(endpoint, "wait" if self._is_poll else self._operation):
             if may_reuse and (idle := pool.take(endpoint, nodes.context, is_poll=self._is_poll)):
                 return idle
-            nodes.context = nodes.context.read_again()
             copy.is_worth_finishing = True
             async with asyncio.timeout(RESPONSE_SECONDS):
-                connection = await pool.open(endpoint, nodes.context)
+                connection = await nodes.open(endpoint)
             connection.is_poll = self._is_poll
             return connection
 
@@ -298,8 +328,9 @@ class Call:
         self._sent_copies += 1
         try:
             async with asyncio.timeout(self._hedge_delay + RESPONSE_SECONDS):
-                token_base = nodes.members.token_base if copy.endpoint in self._learned else 0
+                token_base = nodes.members.token_base_for(copy.endpoint)
                 response = Response(Moment.now(), *await connection.post(self._operation, self._body, token_base))
+                response.token_base = connection.received_base
         except BaseException as error:
             if isinstance(error, ssl.SSLError) and not connection.context.authority:
                 self._sent_copies -= 1

@@ -8,6 +8,7 @@ from ._http import Document
 from ._nodes import Call
 from ._request import Owner
 from ._rules import poll_wait
+from ._standby import STANDBY_TTL_MAX, keep_standby
 
 
 class Poller:
@@ -17,6 +18,7 @@ class Poller:
         self._after = 0
         self._renewing: asyncio.Task[None] | None = None
         self._waiting: asyncio.Task[None] | None = None
+        self._standby: asyncio.Task[None] | None = None
 
     def renew(self) -> None:
         """Starts a renewal, unless one is under way."""
@@ -29,7 +31,7 @@ class Poller:
             self._waiting = asyncio.create_task(self._wait())
 
     def stop(self) -> None:
-        for task in (self._renewing, self._waiting):
+        for task in (self._renewing, self._waiting, self._standby):
             if task:
                 task.cancel()
 
@@ -38,6 +40,12 @@ class Poller:
         remaining, pause = lease.remaining(), lease.pause
         if await self._poll({"pause_ms": round(pause * 1000), "remaining_ms": round(remaining * 1000)}):
             lease.forget_pause(pause)
+            self._keep_standby()
+
+    def _keep_standby(self) -> None:
+        nodes = self._session.nodes
+        if nodes.ttl <= STANDBY_TTL_MAX and not self._session.is_over and (endpoint := nodes.members.due_standby()):
+            self._standby = asyncio.create_task(keep_standby(nodes, endpoint))
 
     async def _wait(self) -> None:
         while self._session.waiters:

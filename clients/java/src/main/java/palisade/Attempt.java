@@ -6,7 +6,7 @@ import java.net.InetAddress;
 import java.net.ProtocolException;
 import java.net.SocketException;
 import java.net.SocketTimeoutException;
-import java.net.UnknownHostException;
+import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.atomic.AtomicInteger;
 import javax.net.ssl.SSLException;
@@ -30,6 +30,7 @@ final class Attempt {
     private volatile boolean mayHaveArrived;
     /** Is set after status 5xx. A proxy may have passed the request on before it gave up. */
     private boolean isFromFailedProxy;
+    private volatile boolean isClusterError;
 
     Attempt(Nodes nodes, Endpoint endpoint, Request request) {
         this.nodes = nodes;
@@ -63,6 +64,11 @@ final class Attempt {
         return mayHaveArrived;
     }
 
+    /** Returns whether a node of the client's cluster has sent status 5xx, as it does during an election. */
+    boolean isClusterError() {
+        return isClusterError;
+    }
+
     synchronized void cancel() {
         isCanceled = true;
         if (connection != null) {
@@ -94,14 +100,15 @@ final class Attempt {
     private Connection connectToAnyAddress() throws IOException {
         AtomicInteger firstAddress = nodes.firstAddress(endpoint);
         int first = firstAddress.get();
-        // The index stays 0 until the endpoint has failed.
-        InetAddress[] addresses = first == 0 ? InetAddress.getAllByName(endpoint.host()) : HostNames.lookUpAgain(endpoint.host());
+        long tokenBase = nodes.tokenBase;
+        Addresses.Found found = nodes.addressesOf(endpoint).resolve(nodes.usesTls() || tokenBase != 0, () -> isCanceled);
+        List<InetAddress> addresses = found.addresses();
         for (int tried = 0; ; tried++) {
-            boolean isLast = tried + 1 == addresses.length;
-            var fresh = new Connection(endpoint, request);
+            boolean isLast = tried + 1 == addresses.size();
+            var fresh = new Connection(endpoint, request, found.isCurrent() ? 0 : tokenBase);
             use(fresh);
             try {
-                fresh.connect(addresses[Math.floorMod(first + tried, addresses.length)], isLast);
+                fresh.connect(addresses.get(Math.floorMod(first + tried, addresses.size())), isLast && found.isCurrent());
                 firstAddress.compareAndSet(first, first + tried);
                 return fresh;
             } catch (IOException error) {
@@ -132,9 +139,13 @@ final class Attempt {
     private Response exchange(Connection open) throws IOException {
         Moment sent = Moment.now();
         mayHaveArrived = true;
-        HttpMessage message = open.post(request.operation(), nodes.members.headerFor(endpoint), request.body(),
+        HttpMessage message = open.post(request.operation(), nodes.members.tokenBaseFor(endpoint), request.body(),
                 2 * request.hedgeDelayMillis() + BASE_TIMEOUT_MILLIS);
         isFromFailedProxy = message.status() >= 500;
+        isClusterError = message.status() >= 500 && message.tokenBase() != 0;
+        if (message.status() == 200 && message.tokenBase() != 0) {
+            nodes.tokenBase = message.tokenBase();
+        }
         var response = Response.parse(sent, message.status(), message.body(), request.operation());
         if (response.kind() == Response.Kind.UNAUTHENTICATED) {
             // The idle connections use the same rejected credential. New connections read the context file again.
@@ -148,8 +159,7 @@ final class Attempt {
     private PalisadeException explain(IOException error) {
         // The context may be meant for a proxy, and not for the nodes behind it.
         if (!isTlsFailure(error) || nodes.members.isLearned(endpoint)) {
-            String reason = error instanceof UnknownHostException ? "the host is unknown" : error.getMessage();
-            return new PalisadeException(PalisadeException.UNAVAILABLE, endpoint + ": " + reason, "");
+            return new PalisadeException(PalisadeException.UNAVAILABLE, nodes.describe(endpoint, error.getMessage()), "");
         }
         if (!nodes.usesTls()) {
             return new PalisadeException(PalisadeException.TLS_FAILED, endpoint + " uses TLS, but this client has no context for it",

@@ -12,6 +12,7 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.locks.LockSupport;
 import java.util.function.BooleanSupplier;
 import java.util.function.Consumer;
 
@@ -39,6 +40,10 @@ final class Call {
     private static final long TICK_MILLIS = 50;
     /** The longest pause between a failure and the next attempt. The pause grows by {@code TICK_MILLIS} with each failure. */
     private static final long PAUSE_MILLIS_MAX = 250;
+    /** How long a call keeps its connection to a node without a leader. */
+    private static final long ELECTION_MILLIS = 10_000;
+    /** Replaces that time if a new connection to the same endpoint may reach another node. */
+    private static final long BALANCER_MILLIS = 1_000;
 
     /** Says whether a call gives up before its caller stops it, once every node has failed. */
     enum Persistence {
@@ -84,6 +89,7 @@ final class Call {
         try {
             while (!nodes.isClosed && !shouldStop.getAsBoolean()) {
                 if (started.ageMillis() >= nextAttemptMillis) {
+                    noteLateDns();
                     askNextNode();
                 }
                 Result outcome = outcomes.poll(Math.min(TICK_MILLIS, nextAttemptMillis - started.ageMillis()), MILLISECONDS);
@@ -93,6 +99,9 @@ final class Call {
                 open.remove(outcome.attempt());
                 if (outcome.error() == null) {
                     learnFrom(outcome);
+                    if (request.isRenewal() && !open.isEmpty()) {
+                        finishInBackground(shouldStop);
+                    }
                     return Optional.of(outcome.response());
                 }
                 if (!(outcome.error() instanceof PalisadeException failure)) {
@@ -106,6 +115,26 @@ final class Call {
         }
     }
 
+    /** Gives the other attempts a moment to end, because canceling them closes their connections. */
+    private void finishInBackground(BooleanSupplier shouldStop) {
+        List<Attempt> others = List.copyOf(open);
+        long untilMillis = started.ageMillis() + 2 * request.hedgeDelayMillis();
+        nodes.threads.execute(() -> {
+            while (outcomes.size() < others.size() && started.ageMillis() < untilMillis && !nodes.isClosed && !shouldStop.getAsBoolean()) {
+                LockSupport.parkNanos(MILLISECONDS.toNanos(TICK_MILLIS));
+            }
+            others.forEach(Attempt::cancel);
+        });
+        open.clear();
+    }
+
+    /** Explains a call that has no failed attempt yet, because its DNS lookups are still running. */
+    private void noteLateDns() {
+        if (!open.isEmpty() && failures.isEmpty() && !nodes.addressesOf(first).trouble().isEmpty()) {
+            onFailure.accept(failure());
+        }
+    }
+
     private void learnFrom(Result outcome) {
         if (!outcome.attempt().endpoint.equals(first)) {
             nodes.members.prefer(outcome.attempt().endpoint);
@@ -113,6 +142,7 @@ final class Call {
         if (outcome.response().body().has("addresses")) {
             nodes.members.learn(outcome.response().body().object("addresses"));
         }
+        nodes.members.reachable().forEach(endpoint -> nodes.addressesOf(endpoint).prefetch());
     }
 
     /** Returns the most helpful reason why there is no final response. */
@@ -126,7 +156,7 @@ final class Call {
             }
         }
         List<String> reasons = nodes.members.inOrder().stream()
-                .map(endpoint -> failures.containsKey(endpoint) ? failures.get(endpoint).detail() : endpoint + ": no response")
+                .map(node -> failures.containsKey(node) ? failures.get(node).detail() : nodes.describe(node, "no response"))
                 .distinct()
                 .toList();
         return new PalisadeException(PalisadeException.UNAVAILABLE,
@@ -177,8 +207,7 @@ final class Call {
     private void handleFailure(Attempt attempt, PalisadeException failure) {
         failures.put(attempt.endpoint, failure);
         onFailure.accept(failure());
-        // These errors come from a node that works. New handshakes would add to its load.
-        if (!List.of("OVERLOADED", "RATE_LIMITED").contains(failure.name())) {
+        if (!keepsConnection(attempt, failure)) {
             nodes.avoid(attempt.endpoint, request);
         }
         nextAttemptMillis = Math.min(nextAttemptMillis, started.ageMillis() + pauseMillis);
@@ -205,6 +234,12 @@ final class Call {
             hasWarned = true;
             Background.log(Level.WARNING, "still waiting for a lock: " + failure().detail());
         }
+    }
+
+    /** Returns whether a failure came from a node that works, or only waits for an election. New handshakes would add to its load. */
+    private boolean keepsConnection(Attempt attempt, PalisadeException failure) {
+        long patience = nodes.members.isNode(attempt.endpoint) ? ELECTION_MILLIS : Math.min(BALANCER_MILLIS, request.hedgeDelayMillis());
+        return List.of("OVERLOADED", "RATE_LIMITED").contains(failure.name()) || attempt.isClusterError() && started.ageMillis() < patience;
     }
 
     private boolean shouldGiveUp(PalisadeException latest) {

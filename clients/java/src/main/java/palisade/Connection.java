@@ -22,7 +22,7 @@ import java.net.SocketTimeoutException;
 final class Connection {
     /** Applies to the TCP connection and to each step of the TLS handshake. */
     private static final int CONNECT_MILLIS_MAX = 10_000;
-    /** Replaces that limit for the TCP connection if the host has another address to try. */
+    /** Replaces that limit for the TCP connection if the host has another address to try, or DNS may bring one. */
     private static final int ADDRESS_MILLIS_MAX = 1_000;
 
     private final Endpoint endpoint;
@@ -34,8 +34,11 @@ final class Connection {
     /** The access token at the time when the connection was opened, or an empty string. */
     private String token;
     private Moment lastUsed;
+    /** Is set if DNS hasn't confirmed the address. With this token base in each request, any other cluster refuses it. */
+    private final long expectedBase;
 
-    Connection(Endpoint endpoint, Request request) {
+    Connection(Endpoint endpoint, Request request, long expectedBase) {
+        this.expectedBase = expectedBase;
         this.endpoint = endpoint;
         isForPolls = request.isPoll();
     }
@@ -58,11 +61,12 @@ final class Connection {
         token = tls.context().token();
     }
 
-    HttpMessage post(String operation, String headers, String body, long timeoutMillis) throws IOException {
+    HttpMessage post(String operation, long tokenBase, String body, long timeoutMillis) throws IOException {
+        long named = tokenBase == 0 ? expectedBase : tokenBase;
         String request = "POST /v1/" + operation + " HTTP/1.1\r\n"
                 + "Host: " + endpoint + "\r\n"
                 + (token.isEmpty() ? "" : "Authorization: Bearer " + token + "\r\n")
-                + headers
+                + (named == 0 ? "" : "Palisade-Token-Base: " + named + "\r\n")
                 + "Content-Type: application/json\r\n"
                 + "Content-Length: " + body.getBytes(UTF_8).length + "\r\n\r\n"
                 + body;

@@ -2,8 +2,7 @@ package palisade;
 
 import java.net.InetAddress;
 import java.net.UnknownHostException;
-import java.util.Arrays;
-import java.util.stream.Stream;
+import java.util.List;
 
 /**
  * Looks up a name without the JVM's address cache. That cache keeps an old address for 30 s, which is longer than a lease.
@@ -18,16 +17,9 @@ final class HostNames {
 
     private HostNames() {}
 
-    /** Returns the current addresses, and then the cached ones, which help if a resolver does distinguish the spellings. */
-    static InetAddress[] lookUpAgain(String host) throws UnknownHostException {
-        InetAddress[] addresses = Stream.of(respell(host, Moment.now().steadyMillis()), host)
-                .flatMap(HostNames::tryLookUp)
-                .distinct()
-                .toArray(InetAddress[]::new);
-        if (addresses.length == 0) {
-            throw new UnknownHostException(host);
-        }
-        return addresses;
+    /** Returns the current addresses, or none if the lookup fails. */
+    static List<InetAddress> lookUpAgain(String host) {
+        return lookUp(respell(host, Moment.now().steadyMillis()));
     }
 
     static String respell(String host, long millis) {
@@ -46,11 +38,12 @@ final class HostNames {
         return spelling.toString();
     }
 
-    private static Stream<InetAddress> tryLookUp(String name) {
+    /** Returns addresses that may come from the cache, or none if the lookup fails. */
+    static List<InetAddress> lookUp(String name) {
         try {
-            return Arrays.stream(InetAddress.getAllByName(name));
+            return List.of(InetAddress.getAllByName(name));
         } catch (UnknownHostException unknown) {
-            return Stream.empty();
+            return List.of();
         }
     }
 }

@@ -16,7 +16,7 @@ import java.util.regex.Pattern;
 import javax.net.ssl.SSLException;
 
 /** An HTTP/1.1 response and its parser. All sizes have limits, because a server at a wrong endpoint can send anything. */
-record HttpMessage(int status, String body, boolean keepsConnection) {
+record HttpMessage(int status, String body, boolean keepsConnection, long tokenBase) {
     /** Fits the largest response, the description of a lock: a few MiB, which escaping for JSON can multiply. */
     private static final int BODY_BYTES_MAX = 16 << 20;
     private static final int LINE_BYTES_MAX = 8 << 10;
@@ -25,6 +25,11 @@ record HttpMessage(int status, String body, boolean keepsConnection) {
     /** The first byte of a TLS alert, which a node with TLS sends in response to plain HTTP. */
     private static final int TLS_ALERT = 0x15;
     private static final Pattern STATUS_LINE = Pattern.compile("HTTP/1\\.([01]) (\\d{3}).*");
+
+    /** Creates a response without the header Palisade-Token-Base. */
+    HttpMessage(int status, String body, boolean keepsConnection) {
+        this(status, body, keepsConnection, 0);
+    }
 
     /** Reads the final response. RFC 9112, section 6.3, says where it ends. */
     static HttpMessage read(InputStream input) throws IOException {
@@ -38,7 +43,7 @@ record HttpMessage(int status, String body, boolean keepsConnection) {
                 Map<String, String> headers = readHeaders(input);
                 if (status / 100 != 1) {
                     boolean isPersistent = statusLine.group(1).equals("1") && !split(headers.get("connection")).contains("close");
-                    return readBody(input, new HttpMessage(status, "", isPersistent), headers);
+                    return readBody(input, new HttpMessage(status, "", isPersistent, tokenBaseOf(headers)), headers);
                 }
             } catch (ProtocolException invalid) {
                 // A ProtocolException says that no node has the request. But a failed proxy may have passed it on.
@@ -72,7 +77,15 @@ record HttpMessage(int status, String body, boolean keepsConnection) {
             }
             keepsConnection = false;
         }
-        return new HttpMessage(head.status, body.toString(UTF_8), keepsConnection);
+        return new HttpMessage(head.status, body.toString(UTF_8), keepsConnection, head.tokenBase);
+    }
+
+    private static long tokenBaseOf(Map<String, String> headers) {
+        try {
+            return Long.parseLong(headers.getOrDefault("palisade-token-base", "0").strip());
+        } catch (NumberFormatException notFromNode) {
+            return 0;
+        }
     }
 
     private static void copyChunks(InputStream input, ByteArrayOutputStream body) throws IOException {

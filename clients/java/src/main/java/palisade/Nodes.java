@@ -18,7 +18,11 @@ final class Nodes {
 
     final Members members;
     final Threads threads = new Threads();
+    final Standby standby = new Standby(this);
     volatile boolean isClosed;
+    /** The token base in the last successful response, or 0. */
+    volatile long tokenBase;
+    private final Map<String, Addresses> addresses = new ConcurrentHashMap<>();
     private final Map<Endpoint, AtomicInteger> firstAddresses = new ConcurrentHashMap<>();
     /** The most recently used connection comes first. */
     private final Deque<Connection> idle = new ArrayDeque<>();
@@ -30,6 +34,16 @@ final class Nodes {
             throw Context.invalid("the list of endpoints is empty");
         }
         tls = Tls.of(context);
+    }
+
+    Addresses addressesOf(Endpoint endpoint) {
+        return addresses.computeIfAbsent(endpoint.host(), host -> new Addresses(host, threads));
+    }
+
+    /** Returns the reason why an endpoint has failed, together with the trouble with DNS if there is any. */
+    String describe(Endpoint endpoint, String reason) {
+        String trouble = addressesOf(endpoint).trouble();
+        return endpoint + ": " + reason + (trouble.isEmpty() || trouble.equals(reason) ? "" : ", and " + trouble);
     }
 
     /** Returns the index of the address that a new connection tries first. */
@@ -89,6 +103,7 @@ final class Nodes {
     /** Ends all calls, connections and threads. */
     void close() {
         isClosed = true;
+        standby.cancel();
         closeIdle();
         threads.close();
     }

@@ -155,6 +155,9 @@ final class Poller {
             }
             isRenewing = false;
         }
+        if (isRenewed) {
+            session.nodes.standby.keep(session.ttlMillis);
+        }
     }
 
     private void pollForWaiters() throws InterruptedException {

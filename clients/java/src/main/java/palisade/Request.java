@@ -31,6 +31,10 @@ record Request(String operation, String body, long hedgeDelayMillis, Kind kind) 
         return kind == Kind.POLL;
     }
 
+    boolean isRenewal() {
+        return operation.equals("poll") && !isPoll();
+    }
+
     boolean mayQueue() {
         return kind == Kind.MAY_QUEUE;
     }

@@ -1,0 +1,115 @@
+package palisade;
+
+import java.io.IOException;
+import java.io.InterruptedIOException;
+import java.net.InetAddress;
+import java.net.UnknownHostException;
+import java.util.List;
+import java.util.function.BooleanSupplier;
+
+/** Looks up one host in the background, and remembers its last good addresses. docs/internals/reconnecting.md has the rules. */
+final class Addresses {
+    /** How long connections wait for a lookup before they use the last good addresses. */
+    private static final long PROMPT_MILLIS = 100;
+    /** How long an answer that came too late for its connection still counts as current. */
+    private static final long LATE_ANSWER_MILLIS = 2_000;
+    /** Limits the age of the addresses for a client that can't verify its cluster. */
+    private static final long RECENT_MILLIS = 30_000;
+    private static final long PREFETCH_MILLIS = 300_000;
+    /** How often a waiting connection checks whether it is still needed. */
+    private static final long TICK_MILLIS = 25;
+
+    /** Unless the addresses are current, the caller must verify the cluster there. */
+    record Found(List<InetAddress> addresses, boolean isCurrent) {}
+
+    private final String host;
+    private final boolean isNumeric;
+    private final Threads threads;
+    private Found last = new Found(List.of(), false);
+    private Moment asked;
+    private Moment ended;
+    private boolean isRunning;
+    private boolean wasLate;
+    private boolean hasFailed;
+
+    Addresses(String host, Threads threads) {
+        this.host = host;
+        this.threads = threads;
+        isNumeric = host.contains(":") || host.matches("\\d+(\\.\\d+){3}");
+    }
+
+    synchronized Found resolve(boolean canVerify, BooleanSupplier isCanceled) throws IOException {
+        if (isNumeric) {
+            return new Found(List.of(InetAddress.getByName(host)), true);
+        }
+        Moment endedBefore = ended;
+        start();
+        while (ended == endedBefore && !isCanceled.getAsBoolean() && !(isUsable(canVerify) && isLate())) {
+            try {
+                wait(TICK_MILLIS);
+            } catch (InterruptedException interrupted) {
+                throw new InterruptedIOException("the DNS lookup of " + host + " was interrupted");
+            }
+        }
+        if (!isUsable(canVerify)) {
+            throw new UnknownHostException(describe());
+        }
+        boolean isNew = ended != endedBefore || wasLate && ended.ageMillis() < LATE_ANSWER_MILLIS;
+        return new Found(last.addresses(), last.isCurrent() && !hasFailed && isNew);
+    }
+
+    /** Finds the addresses before a failover needs them. */
+    synchronized void prefetch() {
+        if (!isNumeric && (asked == null || asked.ageMillis() > PREFETCH_MILLIS)) {
+            start();
+        }
+    }
+
+    /** Returns a text if the last lookup has failed or the running one is late, and otherwise an empty string. */
+    synchronized String trouble() {
+        return hasFailed || isLate() ? describe() : "";
+    }
+
+    private String describe() {
+        return "the DNS lookup of " + host + (hasFailed ? " failed (the host is unknown)" : " is getting no answer");
+    }
+
+    private boolean isLate() {
+        return isRunning && asked.ageMillis() >= PROMPT_MILLIS;
+    }
+
+    private boolean isUsable(boolean canVerify) {
+        return !last.addresses().isEmpty() && (canVerify || !hasFailed && ended.ageMillis() < RECENT_MILLIS);
+    }
+
+    private void start() {
+        if (!isRunning) {
+            boolean isFirst = asked == null;
+            asked = Moment.now();
+            threads.execute(() -> lookUp(isFirst));
+            isRunning = true;
+        }
+    }
+
+    /** The first lookup may come from the JVM's cache. Later ones only fall back on it, in case a resolver minds the spelling. */
+    private void lookUp(boolean isFirst) {
+        var found = new Found(List.of(), false);
+        try {
+            List<InetAddress> uncached = isFirst ? List.of() : HostNames.lookUpAgain(host);
+            found = uncached.isEmpty() ? new Found(HostNames.lookUp(host), isFirst) : new Found(uncached, true);
+        } finally {
+            finish(found);
+        }
+    }
+
+    private synchronized void finish(Found found) {
+        hasFailed = found.addresses().isEmpty();
+        if (!hasFailed) {
+            last = found;
+        }
+        wasLate = isLate();
+        ended = Moment.now();
+        isRunning = false;
+        notifyAll();
+    }
+}

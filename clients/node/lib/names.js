@@ -1,0 +1,106 @@
+// @ts-check
+// Looks up host names in the background, and remembers their last good addresses. docs/internals/reconnecting.md has the rules.
+
+import dns from "node:dns";
+import net from "node:net";
+import process from "node:process";
+import { clearTimeout, setTimeout, steadyNow } from "./clock.js";
+
+/** How long connections wait for a lookup before they use the last good addresses. */
+const PROMPT_MS = 100;
+/** How long an answer that came too late for its connection still counts as current. */
+const LATE_ANSWER_KEPT_MS = 2_000;
+/** Limits the age of the addresses for a client that can't verify its cluster. */
+const RECENT_MS = 30_000;
+const PREFETCH_INTERVAL_MS = 300_000;
+const NAMES_MAX = 1_024;
+
+/** All clients of a process share their lookups. @type {Map<string, HostName>} */
+const names = new Map();
+
+/** Returns undefined if the endpoint has an IP address. @param {string} endpoint */
+export function hostNameOf(endpoint) {
+  const host = endpoint.slice(0, endpoint.lastIndexOf(":"));
+  if (host.startsWith("[") || net.isIP(host)) return undefined;
+  if (names.size >= NAMES_MAX) names.clear();
+  if (!names.has(host)) names.set(host, new HostName(host));
+  return names.get(host);
+}
+
+class HostName {
+  #host;
+  /** @type {{ address: string, family: number }[]} */
+  #addresses = [];
+  /** @type {Promise<boolean> | undefined} */
+  #running;
+  #askedAt = -Infinity;
+  #endedAt = -Infinity;
+  #wasLate = false;
+  /** Why the last lookup has failed. @type {string | undefined} */
+  #error;
+
+  /** @param {string} host */
+  constructor(host) {
+    this.#host = host;
+  }
+
+  /**
+   * Returns the addresses for a new connection. Unless they are current, the caller must verify the cluster there.
+   * @param {boolean} canVerify
+   */
+  async resolve(canVerify) {
+    const outcomes = [this.#start()];
+    let timer;
+    if (this.#isUsable(canVerify)) {
+      const wait = Math.max(0, this.#askedAt + PROMPT_MS - steadyNow());
+      outcomes.push(new Promise((resolve) => (timer = setTimeout(() => resolve(false), wait))));
+    }
+    const isAnswered = await Promise.race(outcomes);
+    clearTimeout(timer);
+    if (!this.#isUsable(canVerify)) throw new Error(this.#describe());
+    const isKept = this.#wasLate && steadyNow() - this.#endedAt < LATE_ANSWER_KEPT_MS;
+    return { addresses: this.#addresses, isCurrent: !this.#error && (isAnswered || isKept) };
+  }
+
+  /** Finds the addresses before a failover needs them. */
+  prefetch() {
+    if (steadyNow() - this.#askedAt > PREFETCH_INTERVAL_MS) this.#start();
+  }
+
+  /** Returns a text if the last lookup has failed, or if the running one is late. */
+  trouble() {
+    const isLate = this.#running && steadyNow() - this.#askedAt >= PROMPT_MS;
+    return this.#error || isLate ? this.#describe() : undefined;
+  }
+
+  #describe() {
+    return `the DNS lookup of ${this.#host} ${this.#error ? `failed (${this.#error})` : "is getting no answer"}`;
+  }
+
+  /** @param {boolean} canVerify */
+  #isUsable(canVerify) {
+    return this.#addresses.length > 0 && (canVerify || (!this.#error && steadyNow() - this.#endedAt < RECENT_MS));
+  }
+
+  #start() {
+    return (this.#running ??= this.#lookUp());
+  }
+
+  async #lookUp() {
+    this.#askedAt = steadyNow();
+    // These are the hints that `net.connect` uses.
+    const hints = process.platform === "win32" ? 0 : dns.ADDRCONFIG;
+    try {
+      this.#addresses = await new Promise((resolve, reject) => {
+        dns.lookup(this.#host, { all: true, hints }, (error, found) => (error ? reject(error) : resolve(found)));
+      });
+      this.#error = undefined;
+    } catch (error) {
+      this.#error = /** @type {Error} */ (error).message;
+    }
+    this.#endedAt = steadyNow();
+    this.#wasLate = this.#endedAt - this.#askedAt >= PROMPT_MS;
+    this.#running = undefined;
+    return true;
+  }
+}

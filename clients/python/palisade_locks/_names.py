@@ -1,0 +1,95 @@
+"""Looks up host names in the background, and remembers their last good addresses. docs/internals/reconnecting.md has the rules."""
+
+import asyncio
+import contextlib
+import math
+import socket
+from typing import Any
+
+from ._clock import monotonic
+from ._threads import run_in_thread, unpatched
+
+# How long connections wait for a lookup before they use the last good addresses.
+PROMPT_SECONDS = 0.1
+# How long an answer that came too late for its connection still counts as current.
+LATE_ANSWER_SECONDS = 2
+# Limits the age of the addresses for a client that can't verify its cluster.
+RECENT_SECONDS = 30
+PREFETCH_SECONDS = 300
+
+# The result of `getaddrinfo`.
+Addresses = list[Any]
+
+
+class HostName:
+    """The addresses of one endpoint. Use it only in the engine's event loop."""
+
+    def __init__(self, endpoint: str) -> None:
+        host, _, self._port = endpoint.rpartition(":")
+        self.host = host.strip("[]")
+        self._addresses: Addresses = []
+        with contextlib.suppress(OSError, ValueError):
+            self._addresses = self._ask_system(socket.AI_NUMERICHOST)
+        self._is_numeric = bool(self._addresses)
+        self._running: asyncio.Future[None] | None = None
+        self._asked_at = self._ended_at = -math.inf
+        self._was_late = False
+        self._error = ""
+
+    async def resolve(self, *, can_verify: bool) -> tuple[Addresses, bool]:
+        """Returns the addresses, and whether they are current. If they aren't, the caller must verify the cluster there."""
+        if self._is_numeric:
+            return self._addresses, True
+        lookup = self._start()
+        patience = max(0, self._asked_at + PROMPT_SECONDS - monotonic())
+        await asyncio.wait([lookup], timeout=patience if self._is_usable(can_verify=can_verify) else None)
+        if not self._is_usable(can_verify=can_verify):
+            raise OSError(self._describe())
+        is_kept = self._was_late and monotonic() - self._ended_at < LATE_ANSWER_SECONDS
+        return self._addresses, not self._error and (lookup.done() or is_kept)
+
+    def prefetch(self) -> None:
+        """Finds the addresses before a failover needs them."""
+        if not self._is_numeric and monotonic() - self._asked_at > PREFETCH_SECONDS:
+            self._start()
+
+    def trouble(self) -> str:
+        """Returns a text if the last lookup has failed, or if the running one is late."""
+        is_late = self._running and monotonic() - self._asked_at >= PROMPT_SECONDS
+        return self._describe() if self._error or is_late else ""
+
+    def _describe(self) -> str:
+        outcome = f"failed ({self._error})" if self._error else "is getting no answer"
+        return f"the DNS lookup of {self.host} {outcome}"
+
+    def _is_usable(self, *, can_verify: bool) -> bool:
+        is_recent = not self._error and monotonic() - self._ended_at < RECENT_SECONDS
+        return bool(self._addresses) and (can_verify or is_recent)
+
+    def _start(self) -> asyncio.Future[None]:
+        if not self._running:
+            self._running = lookup = asyncio.get_running_loop().create_future()
+            self._asked_at = monotonic()
+            # `loop.getaddrinfo` uses a thread pool that stops when the main thread ends, while other threads may still hold locks.
+            run_in_thread(lambda: self._look_up(lookup))
+        return self._running
+
+    def _look_up(self, lookup: asyncio.Future[None]) -> None:
+        try:
+            addresses, error = self._ask_system(0), ""
+        except (OSError, ValueError) as cause:
+            addresses, error = [], str(cause)
+        # The engine may have ended.
+        with contextlib.suppress(RuntimeError):
+            lookup.get_loop().call_soon_threadsafe(self._finish, lookup, addresses, error)
+
+    def _ask_system(self, flags: int) -> Addresses:
+        return list(unpatched(socket, "getaddrinfo")(self.host, self._port, type=socket.SOCK_STREAM, flags=flags))
+
+    def _finish(self, lookup: asyncio.Future[None], addresses: Addresses, error: str) -> None:
+        self._addresses = addresses or self._addresses
+        self._error = error
+        self._ended_at = monotonic()
+        self._was_late = self._ended_at - self._asked_at >= PROMPT_SECONDS
+        self._running = None
+        lookup.set_result(None)

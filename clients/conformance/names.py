@@ -6,6 +6,7 @@ import os
 import socket
 import subprocess
 import threading
+import time
 
 from cluster import NODES, PROGRAM, Cluster, free_port, wait_until
 from relay import Relay
@@ -128,3 +129,31 @@ def remembered_address_is_verified_and_a_new_one_is_followed(test):
     server.address = "127.0.7.3"
     actor.hold(test.name)
     assert status_of(ours)["slots_held"] >= 1
+
+
+@scenario
+def frozen_node_behind_a_name_is_skipped(test):
+    """The resolver decides the order of the addresses, so each of them is the frozen one once."""
+    addresses, hosts = ["127.0.7.1", "127.0.7.2"], test.cluster.folder / "hosts"
+    hosts.write_text("".join(f"{address} palisade\n" for address in addresses))
+    wrapper = ["unshare", "--map-root-user", "--mount", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', hosts]
+    for frozen, working in (addresses, addresses[::-1]):
+        port = free_port()
+        test.enter_context(socket.create_server((frozen, port)))
+        Relay(test.cluster.endpoints[:1], working, port)
+        context = test.cluster.write_context(endpoints=[f"palisade:{port}"])
+        test.actor(context, MEDIUM_TTL, wrapper).hold(f"{test.name}/{frozen}")
+        subprocess.run([*wrapper, PROGRAM, "--context", context, "status"], stdout=subprocess.DEVNULL, check=True)
+
+
+@scenario
+def brief_dns_failure_is_retried(test):
+    server = NameServer(test, timeout=1)
+    server.address = None
+    context = test.cluster.write_context(endpoints=[test.cluster.endpoints[0].replace("127.0.0.1", "palisade")])
+    waiting = test.actor(context, MEDIUM_TTL, server.wrapper).lock(test.name)
+    with subprocess.Popen([*server.wrapper, PROGRAM, "--context", context, "status"], stdout=subprocess.DEVNULL) as command:
+        time.sleep(1.2)
+        server.address = "127.0.0.1"
+    assert command.returncode == 0
+    waiting.result()

@@ -1,8 +1,10 @@
 """Checks that a client gets through a failover without a TLS handshake, which may take seconds if thousands connect at once."""
 
+import threading
 import time
 
-from cluster import NODES, wait_until
+from cluster import NODES, free_port, wait_until
+from proxies import actor_behind_a_proxy
 from scenario import MEDIUM_TTL, Skipped, scenario
 
 
@@ -46,3 +48,18 @@ def standby_stays_open_during_an_election(test):
             waiting = actor.lock(f"{test.name}/other")
             time.sleep(1.5)
         waiting.result()
+
+
+@scenario
+def balancer_is_asked_again_while_its_copies_hang(test):
+    """The balancer passes two copies in a row to a frozen node, and the nodes' own addresses refuse connections."""
+    proxy, actor = actor_behind_a_proxy(test)
+    closed = [f"127.0.0.1:{free_port()}" for _ in NODES]
+    proxy.changes = {"addresses": {"leader": closed[0], "members": closed, "token_base": 1}}
+    held = actor.hold(test.name)
+    thawed = threading.Event()
+    test.callback(thawed.set)
+    stuck = [thawed, thawed]
+    proxy.refusal = lambda _: stuck and stuck.pop().wait() and (504, "")
+    actor.assert_keeps(held, MEDIUM_TTL)
+    assert not stuck

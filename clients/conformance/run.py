@@ -15,12 +15,12 @@ sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/support"))
 # Each import adds its scenarios.
 import locking  # noqa: F401
 import failures  # noqa: F401
-import reconnecting  # noqa: F401
-import names  # noqa: F401
 import checks  # noqa: F401
 import security  # noqa: F401
 import inputs  # noqa: F401
 import proxies  # noqa: F401
+import reconnecting  # noqa: F401
+import names  # noqa: F401
 import many_locks  # noqa: F401
 import jobs  # noqa: F401
 import releases  # noqa: F401

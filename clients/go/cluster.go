@@ -22,6 +22,8 @@ const (
 	// copiesMax is the maximum number of copies of one call that are open at one node. A second copy uses another connection,
 	// which helps if the network has silently dropped the first one.
 	copiesMax = 2
+	// balancerCopiesMax replaces copiesMax for a load balancer, which may pass several copies in a row to a node that hangs.
+	balancerCopiesMax = 5
 	// refusalMax is how long a call continues while all nodes refuse it. It doesn't fail immediately, because the nodes may not
 	// know a new access token yet.
 	refusalMax = 3 * time.Second
@@ -98,7 +100,9 @@ func (c *cluster) call(ctx context.Context, operation string, body []byte, limit
 // hedge sends copies of a request to one node after the other, and returns the first success or final error.
 // Earlier copies stay open. If they were canceled after the hedge delay, no copy would ever finish on a slow network.
 func (c *cluster) hedge(parent context.Context, limits limits, try func(context.Context, *route) (*response, *Error)) (*response, *Error) {
-	ctx, cancel := context.WithCancel(parent)
+	ended := make(chan struct{})
+	defer close(ended)
+	ctx, cancel := context.WithCancel(context.WithValue(parent, callEnded{}, ended))
 	if limits.timeout > 0 {
 		defer time.AfterFunc(limits.timeout, cancel).Stop()
 	}
@@ -108,11 +112,12 @@ func (c *cluster) hedge(parent context.Context, limits limits, try func(context.
 	defer attempts.end(cancel, limits.grace)
 	for node, route := range routes {
 		attempts.nodes[node].isLearned = route.isLearned()
+		attempts.nodes[node].isBalancer = members.configured == 1 && !route.isLearned() && !members.isNode(route.endpoint)
 	}
-	outcomes := make(chan outcome, copiesMax*len(routes))
+	outcomes := make(chan outcome, copiesMax*len(routes)+balancerCopiesMax)
 	// send starts a copy, and returns the time until the next one.
 	send := func() time.Duration {
-		node, ok := attempts.start()
+		node, ok := attempts.start(limits.hedgeDelay)
 		if !ok {
 			return limits.hedgeDelay
 		}
@@ -190,10 +195,19 @@ func (c *cluster) keepsConnection(to *route, failure *Error, age time.Duration, 
 
 type nodeState struct {
 	// A learned address that doesn't respond says nothing about the cluster.
-	isLearned  bool
+	isLearned bool
+	// isBalancer is set for an only endpoint that may lead to several nodes.
+	isBalancer bool
 	openCopies int
+	// askedAt is when the last copy began. It is zero before the first.
+	askedAt time.Time
 	// failure is the last error of the node, or nil.
 	failure *Error
+}
+
+// isExplainedBy reports whether a failure is worth showing. A learned address may never have been usable from here.
+func (n nodeState) isExplainedBy(failure *Error) bool {
+	return failure != nil && (!n.isLearned || failure.status != 0)
 }
 
 // attempts remembers what happened to the copies of one call.
@@ -233,14 +247,38 @@ func (a *attempts) noteDNS(first *route, limits limits) {
 	}
 }
 
-// start chooses the node for the next copy, and counts the copy as open. It takes a node with the fewest open copies, in
-// round-robin order. ok is false if every node already has copiesMax.
-func (a *attempts) start() (node int, ok bool) {
+// start chooses the node for the next copy, and counts the copy as open. ok is false if every node has enough copies.
+func (a *attempts) start(hedgeDelay time.Duration) (node int, ok bool) {
+	if node, ok = a.stuckBalancer(hedgeDelay); !ok {
+		node, ok = a.leastBusy()
+	}
+	if ok {
+		a.nodes[node].openCopies++
+		a.nodes[node].askedAt = time.Now()
+		a.next = node + 1
+	}
+	return node, ok
+}
+
+// stuckBalancer finds a load balancer that needs another copy, once all nodes have been asked. Otherwise learned addresses that
+// fail at once would get all further copies.
+func (a *attempts) stuckBalancer(hedgeDelay time.Duration) (node int, ok bool) {
+	for index, state := range a.nodes {
+		if state.askedAt.IsZero() {
+			return 0, false
+		}
+		if state.isBalancer && state.openCopies > 0 && state.openCopies < balancerCopiesMax && time.Since(state.askedAt) >= hedgeDelay {
+			node, ok = index, true
+		}
+	}
+	return node, ok
+}
+
+// leastBusy finds a node with the fewest open copies, in round-robin order.
+func (a *attempts) leastBusy() (node int, ok bool) {
 	for copies := 0; copies < copiesMax; copies++ {
 		for offset := range a.nodes {
 			if node = (a.next + offset) % len(a.nodes); a.nodes[node].openCopies == copies {
-				a.nodes[node].openCopies++
-				a.next = node + 1
 				return node, true
 			}
 		}
@@ -250,7 +288,7 @@ func (a *attempts) start() (node int, ok bool) {
 
 // fail records a failed copy. It returns an error if the call must end.
 func (a *attempts) fail(result outcome, limits limits) *Error {
-	if limits.onFailure != nil {
+	if limits.onFailure != nil && a.nodes[result.node].isExplainedBy(result.failure) {
 		limits.onFailure(result.failure)
 	}
 	if result.failure.isFinal() {
@@ -289,7 +327,7 @@ func (a *attempts) fail(result outcome, limits limits) *Error {
 // node, then a TLS error, then a network error.
 func (a *attempts) clearestFailure() (clearest *Error) {
 	for _, node := range a.nodes {
-		if node.failure != nil && (clearest == nil || clearest.Name == unavailable || node.failure.status != 0) {
+		if node.isExplainedBy(node.failure) && (clearest == nil || clearest.Name == unavailable || node.failure.status != 0) {
 			clearest = node.failure
 		}
 	}

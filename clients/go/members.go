@@ -124,7 +124,7 @@ func (m *members) learn(named *addresses) {
 	if m.known.Leader != "" && named.Leader != m.known.Leader {
 		m.followAt = time.Now().Add(randomBetween(moveDelayMin, moveDelayMax))
 	}
-	if time.Now().After(m.followAt) && indexOf(m.routes[:m.configured], named.Leader) >= 0 {
+	if time.Now().After(m.followAt) && indexOf(m.routes[:m.configured], named.Leader) >= 0 && !hasDialBacklog(named.Leader) {
 		m.followAt = time.Now().Add(followInterval)
 		if m.preferred != named.Leader {
 			m.preferred, m.standby = named.Leader, m.preferred

@@ -125,6 +125,11 @@ func (r *route) dial(ctx context.Context, origin origin) (connection net.Conn, e
 			return nil, err
 		}
 	}
+	endTurn, err := awaitDialTurn(ctx, r.endpoint)
+	if err != nil {
+		return nil, err
+	}
+	defer endTurn()
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	if connection, err = r.dialTCP(ctx, addresses, isCurrent); err == nil && hasTLS {

@@ -43,7 +43,15 @@ func (m *members) dueStandby() *route {
 	if time.Now().Before(m.standbyAt) {
 		return nil
 	}
+	to := m.chooseStandbyLocked()
+	if to == nil || hasDialBacklog(to.endpoint) || hasDialBacklog(m.preferred) {
+		return nil
+	}
 	m.standbyAt = time.Now().Add(randomBetween(standbyInterval, 2*standbyInterval))
+	return to
+}
+
+func (m *members) chooseStandbyLocked() *route {
 	var others []*route
 	for _, route := range m.reachableLocked() {
 		if route.endpoint != m.preferred {

@@ -23,6 +23,8 @@ const HEDGE_DELAY_MAX_MS = 2_000;
  * network has silently dropped the first one.
  */
 const COPIES_MAX = 2;
+/** Replaces that number for a load balancer, which may pass several copies in a row to a node that hangs. */
+const BALANCER_COPIES_MAX = 5;
 /**
  * How long a call continues while all nodes refuse it. It doesn't fail immediately, because the nodes may not know a new access
  * token yet.
@@ -87,7 +89,7 @@ export class Cluster {
     const nodes = this.#members.list();
     const attempts = new Attempts(nodes, outlastsOutages);
     const done = new AbortController();
-    setMaxListeners(COPIES_MAX * nodes.length, done.signal);
+    setMaxListeners(COPIES_MAX * nodes.length + BALANCER_COPIES_MAX, done.signal);
     const copyLimits = { signal: done.signal, timeout: hedgeDelay + CALL_TIMEOUT_MS, isPoll };
     let pause = 0;
     let nextCopy, deadline, abort;
@@ -98,7 +100,7 @@ export class Cluster {
         const sendCopy = async () => {
           const lateDns = onFailure && !attempts.clearestError() && attempts.openCopies() > 0 && this.#dnsError(nodes[0]);
           if (lateDns) onFailure(lateDns);
-          const node = attempts.start();
+          const node = attempts.start(this.#members.balancer(), hedgeDelay);
           const isFallback = node?.endpoint !== nodes[0].endpoint;
           // Behind a load balancer, all learned addresses may be silent. They must not use up the lease.
           const delay = node?.tokenBase && isFallback ? Math.min(hedgeDelay, HEDGE_DELAY_MAX_MS) / 4 : hedgeDelay;
@@ -116,7 +118,7 @@ export class Cluster {
           }
           // The context may be meant for a proxy, and not for the nodes behind it.
           if (node.tokenBase && outcome.error.code === "TLS_FAILED") outcome.error = unreachable(outcome.error.detail);
-          onFailure?.(outcome.error);
+          if (!node.tokenBase || outcome.status) onFailure?.(outcome.error);
           if (!this.#keepsConnection(node, outcome, now().steady - callBegan, hedgeDelay)) {
             this.#transport.avoid(node.endpoint, isPoll);
           }
@@ -200,12 +202,27 @@ class Attempts {
    * Chooses the node for the next copy, and counts the copy as open. It takes a node with the fewest open copies, in
    * round-robin order. Returns undefined if every node already has COPIES_MAX.
    */
-  start() {
-    const node = this.#nodes.reduce((best, other) => (other.openCopies < best.openCopies ? other : best));
-    if (node.openCopies === COPIES_MAX) return undefined;
+  start(balancer, hedgeDelay) {
+    const stuck = this.#stuckBalancer(balancer, hedgeDelay);
+    const node = stuck ?? this.#nodes.reduce((best, other) => (other.openCopies < best.openCopies ? other : best));
+    if (!stuck && node.openCopies >= COPIES_MAX) return undefined;
+    node.askedAt = now().steady;
     node.openCopies++;
     this.#nodes = [...this.#nodes.filter((other) => other !== node), node];
     return node;
+  }
+
+  /**
+   * Returns the load balancer if it needs another copy, once all nodes have been asked. Otherwise learned addresses that fail at
+   * once would get all further copies.
+   */
+  #stuckBalancer(endpoint, hedgeDelay) {
+    const node = this.#nodes.find((each) => each.endpoint === endpoint);
+    if (!node?.openCopies || node.openCopies >= BALANCER_COPIES_MAX || !this.#nodes.every((each) => each.askedAt)) {
+      return undefined;
+    }
+    // A timer can fire slightly early by this clock.
+    return now().steady - node.askedAt >= hedgeDelay * 0.9 ? node : undefined;
   }
 
   openCopies() {
@@ -233,7 +250,7 @@ class Attempts {
 
   /** Returns the error that helps the user most: an error response from a node, else a TLS error, else a network error. */
   clearestError() {
-    const failed = this.#nodes.filter((node) => node.error);
+    const failed = this.#nodes.filter((node) => node.error && (!node.tokenBase || node.status));
     return (failed.find((node) => node.status) ?? failed.find((node) => isDenial(node.error)) ?? failed[0])?.error;
   }
 }

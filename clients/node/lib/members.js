@@ -63,6 +63,11 @@ export class Members {
     return this.#known.members.length > 1 && this.#known.members.includes(endpoint);
   }
 
+  /** Returns the only configured endpoint if it may lead to several nodes. */
+  balancer() {
+    return this.#configured.length === 1 && !this.isNode(this.#configured[0]) ? this.#configured[0] : undefined;
+  }
+
   /** Returns the node that should get a standby request now, if any. */
   dueStandby() {
     if (steadyNow() < this.#standbyAt) return undefined;

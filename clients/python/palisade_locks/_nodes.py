@@ -38,6 +38,8 @@ ACCEPTED_SECONDS = 2
 # A second copy for the same node uses a new connection, in case the first one is dead. This matters if the only endpoint is a
 # load balancer.
 COPIES_PER_NODE_MAX = 2
+# Replaces that number for a load balancer, which may pass several copies in a row to a node that hangs.
+BALANCER_COPIES_MAX = 5
 # How long a call keeps its connection to a node without a leader.
 ELECTION_SECONDS = 10
 # Replaces that time if a new connection to the same endpoint may reach another node.
@@ -236,7 +238,9 @@ class Call:
         """Starts a copy. If the node already has the maximum number of copies, the returned copy is never sent."""
         copy = Copy(endpoint)
         running = sum(other.endpoint == endpoint for other in self._copies.values())
-        if running < COPIES_PER_NODE_MAX:
+        members = self._nodes.members
+        is_balancer = members.configured == (endpoint,) and not members.is_node(endpoint)
+        if running < (BALANCER_COPIES_MAX if is_balancer else COPIES_PER_NODE_MAX):
             if running:
                 engine().pool.avoid(endpoint, is_poll=self._is_poll)
             self._copies[asyncio.create_task(self._try(copy, may_reuse=not running))] = copy

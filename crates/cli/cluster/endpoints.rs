@@ -6,9 +6,9 @@ use std::time::Duration;
 use anyhow::anyhow;
 use palisade_client::Client;
 use palisade_host::Host;
-use palisade_host::dns::{Freshness, resolve};
+use palisade_host::dns::{Freshness, Resolved, resolve};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::client;
 use crate::args::Globals;
@@ -18,6 +18,9 @@ use crate::output::span;
 
 /// The address at which `palisade dev` and a local node listen by default.
 const LOCAL: &str = "127.0.0.1:7170";
+/// How long a lookup is repeated while the name server reports a temporary failure.
+const DNS_PATIENCE: Duration = Duration::from_secs(3);
+const DNS_RETRY: Duration = Duration::from_millis(250);
 
 /// Returns a client after at least one node has accepted a connection.
 pub(crate) async fn connect(globals: &Globals) -> Result<Client, Failure> {
@@ -52,14 +55,25 @@ pub(crate) async fn check_reachable(globals: &Globals) -> Result<(), Failure> {
 /// Opens one connection. An error of `None` means that the node didn't answer within `limit`.
 async fn probe(endpoint: &str, limit: Duration) -> Result<(), Option<io::Error>> {
     let began = Instant::now();
-    let net = Host::system().net;
-    let Ok(resolved) = timeout(limit, resolve(&net, endpoint, Freshness::Remembered)).await else {
+    let Ok(resolved) = timeout(limit, look_up(endpoint, DNS_PATIENCE.min(limit / 2))).await else {
         return Err(Some(io::Error::other(format!("DNS didn't answer within {}", span(limit)))));
     };
     let resolved = resolved?;
     let rest = limit.saturating_sub(began.elapsed());
     timeout(rest, resolved.net.connect(endpoint)).await.map_err(|_| None)??;
     Ok(())
+}
+
+async fn look_up(endpoint: &str, patience: Duration) -> io::Result<Resolved> {
+    let (net, began) = (Host::system().net, Instant::now());
+    // The standard library passes on only the text of `EAI_AGAIN`.
+    let is_temporary = |error: &io::Error| error.to_string().contains("Temporary failure");
+    loop {
+        match resolve(&net, endpoint, Freshness::Remembered).await {
+            Err(error) if is_temporary(&error) && began.elapsed() < patience => sleep(DNS_RETRY).await,
+            result => return result,
+        }
+    }
 }
 
 /// Describes why no endpoint could be reached. An error of `None` means that the endpoint didn't answer within `limit`.

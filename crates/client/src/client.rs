@@ -289,7 +289,8 @@ impl Client {
     }
 
     /// Makes a unary call on a connection of its own. It tries the known nodes one after the other until a call succeeds. Each
-    /// node is tried once, unless a node has denied the call (see `DENIAL_PAUSE`), or its first DNS lookup is still running.
+    /// node is tried once, unless a node has denied the call (see `DENIAL_PAUSE`), or has timed out while its first DNS lookup was
+    /// running or its name has other addresses.
     pub(crate) async fn unary<T, F>(&self, request: impl Fn(Node) -> F) -> Result<T, CallError>
     where
         F: Future<Output = Result<tonic::Response<T>, Status>>,
@@ -303,15 +304,18 @@ impl Client {
         let mut denials = Denials::default();
         let net = &self.handle.host.net;
         loop {
-            let mut waits_for_dns = false;
+            let mut deserves_retry = false;
             for endpoint in &settings.nodes.all() {
                 let is_unresolved = !dns::has_addresses(net, endpoint);
                 let call = settings.connector.call(net, endpoint, &request);
-                let status = match timeout_at(deadline.min(Instant::now() + UNARY_TIMEOUT), call).await {
+                let began = Instant::now();
+                let status = match timeout_at(deadline.min(began + UNARY_TIMEOUT), call).await {
                     Ok(Ok(response)) => return Ok(response),
-                    Ok(Err(status)) => status,
-                    Err(_) => {
-                        waits_for_dns |= is_unresolved && dns::trouble(net, endpoint).is_some();
+                    // The connection's own timeout can be just as long.
+                    Ok(Err(status)) if began.elapsed() < UNARY_TIMEOUT => status,
+                    Ok(Err(_)) | Err(_) => {
+                        deserves_retry |= is_unresolved && dns::trouble(net, endpoint).is_some();
+                        deserves_retry |= dns::avoid(net, endpoint);
                         Status::unavailable("no response in time")
                     }
                 };
@@ -324,7 +328,7 @@ impl Client {
                     old_incarnation_error = Some(last_error.clone());
                 }
             }
-            if !(denials.has_any() || waits_for_dns) || Instant::now() + DENIAL_PAUSE >= deadline {
+            if !(denials.has_any() || deserves_retry) || Instant::now() + DENIAL_PAUSE >= deadline {
                 return Err(CallError::Unavailable { last: old_incarnation_error.unwrap_or(last_error) });
             }
             sleep(DENIAL_PAUSE).await;

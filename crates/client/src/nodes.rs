@@ -73,6 +73,7 @@ impl Nodes {
 
     /// Selects the next node.
     pub(crate) fn move_on(&mut self) {
+        palisade_host::dns::avoid(&self.handle.host.net, &self.current);
         self.current = self.handle.settings.nodes.after(&self.current, self.failures);
     }
 

@@ -365,6 +365,7 @@ impl Driver {
             Reconnect::ToSelected => self.route.record_move(now, random),
             Reconnect::AfterFailure(reason) => {
                 tracing::debug!(node = self.route.address(), reason, "stream was lost");
+                palisade_host::dns::avoid(&self.host.net, self.route.address());
                 let reason = palisade_host::dns::explain(&self.host.net, self.route.address(), &reason);
                 self.last_error = format!("{}: {reason}", self.route.address());
                 Some(self.route.record_failure(now, random))

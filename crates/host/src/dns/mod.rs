@@ -73,6 +73,14 @@ pub fn prefetch(net: &SharedNet, address: &str, interval: Duration) {
     }
 }
 
+/// Makes the next connection to `host:port` try its other addresses first, and returns whether it has any. A frozen node still
+/// accepts connections, so only the caller can tell that it has failed.
+pub fn avoid(net: &SharedNet, address: &str) -> bool {
+    let Some(name) = net.resolver().and_then(|resolver| resolver.name(address)) else { return false };
+    name.send_modify(Name::avoid_last_used);
+    name.borrow().addresses.len() > 1
+}
+
 /// Returns false for a name that no lookup has resolved yet.
 pub fn has_addresses(net: &SharedNet, address: &str) -> bool {
     let name = net.resolver().and_then(|resolver| resolver.name(address));
@@ -158,11 +166,11 @@ impl Resolver {
             Some(deadline) => timeout_at(deadline, answered).await.unwrap_or_default(),
             None => answered.await,
         }
-        let name = name.borrow();
-        let Some(freshness) = name.freshness(finished_before).filter(|found| *found >= needed) else {
-            return Err(name.error(host_of(address)));
+        let known = name.borrow();
+        let Some(freshness) = known.freshness(finished_before).filter(|found| *found >= needed) else {
+            return Err(known.error(host_of(address)));
         };
-        let net = Pinned { net: self.net.clone(), addresses: name.addresses.clone() };
+        let net = Pinned { net: self.net.clone(), addresses: known.addresses_in_order(), name: name.clone() };
         Ok(Resolved { net: Arc::new(net), freshness })
     }
 }
@@ -187,6 +195,15 @@ impl Net for Resolver {
 struct Pinned {
     net: SharedNet,
     addresses: Vec<SocketAddr>,
+    name: watch::Sender<Name>,
+}
+
+impl Pinned {
+    async fn connect_to(&self, address: SocketAddr) -> io::Result<BoxedIo> {
+        let stream = self.net.connect(&address.to_string()).await?;
+        self.name.send_modify(|name| name.connected_to = Some(address));
+        Ok(stream)
+    }
 }
 
 impl Net for Pinned {
@@ -198,12 +215,11 @@ impl Net for Pinned {
         Box::pin(async move {
             let (last, others) = self.addresses.split_last().ok_or(io::ErrorKind::AddrNotAvailable)?;
             for address in others {
-                if let Ok(Ok(stream)) = timeout(ADDRESS_TIMEOUT, self.net.connect(&address.to_string())).await
-                {
+                if let Ok(Ok(stream)) = timeout(ADDRESS_TIMEOUT, self.connect_to(*address)).await {
                     return Ok(stream);
                 }
             }
-            self.net.connect(&last.to_string()).await
+            self.connect_to(*last).await
         })
     }
 }

@@ -25,6 +25,10 @@ pub(super) struct Name {
     pub(super) asked_at: Option<Instant>,
     /// The number of lookups that have ended.
     pub(super) finished: u64,
+    /// The address of the latest connection.
+    pub(super) connected_to: Option<SocketAddr>,
+    /// The addresses that accepted a connection but then failed, the latest one last.
+    avoided: Vec<SocketAddr>,
     is_running: bool,
     last: Option<Lookup>,
 }
@@ -59,6 +63,18 @@ impl Name {
         self.last = Some(Lookup { ended_at: now, took: now - self.asked_at.unwrap_or(now), error });
         self.is_running = false;
         self.finished += 1;
+    }
+
+    pub(super) fn avoid_last_used(&mut self) {
+        let Some(failed) = self.connected_to.take() else { return };
+        self.avoided.retain(|address| *address != failed && self.addresses.contains(address));
+        self.avoided.push(failed);
+    }
+
+    pub(super) fn addresses_in_order(&self) -> Vec<SocketAddr> {
+        let mut addresses = self.addresses.clone();
+        addresses.sort_by_key(|address| self.avoided.iter().position(|avoided| avoided == address));
+        addresses
     }
 
     /// Returns when a connection stops waiting for the running lookup, or `None` if it has nothing to fall back on.

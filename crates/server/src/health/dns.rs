@@ -8,7 +8,7 @@ impl Survey {
     pub(super) fn dns_problems(&self) -> impl Iterator<Item = Problem> {
         self.reachable().filter(|member| !member.report.dns_problem.is_empty()).map(|member| {
             let text = format!("On {}, {}.", member.node.name, member.report.dns_problem);
-            let fix = "Check its name servers and these DNS records. Until it restarts, it can use the last addresses that it found.";
+            let fix = "Check its name servers and these DNS records. Meanwhile, it uses any addresses that it has found since it started.";
             Code::Dns.of_member(member, text, fix)
         })
     }

@@ -35,7 +35,11 @@ impl Survey {
                 "{} gets no response from {names} to its test messages of 10 kB.{risk}",
                 from.node.name
             );
-            Code::LinkBroken.of_member(from, text, CHECK_LINKS)
+            let fix = match from.report.dns_problem.as_str() {
+                "" => CHECK_LINKS.to_owned(),
+                trouble => format!("Check DNS first, because {trouble}."),
+            };
+            Code::LinkBroken.of_member(from, text, fix)
         })
     }
 

@@ -323,3 +323,13 @@ fn voters_without_an_address_are_not_a_lost_quorum() {
     survey.unresolved_voters = vec!["n1".to_owned(), "n2".to_owned()];
     expect(&survey, State::Starting, &["starting", "dns n3"]);
 }
+
+#[test]
+fn broken_link_of_a_node_with_dns_trouble_points_to_dns() {
+    let mut survey = cluster(3, 0);
+    survey.members[0].node.uptime_s = 60;
+    survey.members[2].report.unreached = vec![1];
+    survey.members[2].report.dns_problem = "the DNS lookup of n1 failed".to_owned();
+    expect(&survey, State::Degraded, &["link_broken n3", "dns n3"]);
+    assert!(survey.problems()[0].fix.starts_with("Check DNS first"));
+}

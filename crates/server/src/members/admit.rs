@@ -191,6 +191,6 @@ async fn check_reachable(
         Err(why) => why.to_string(),
     };
     Err(Denial::NotYet(format!(
-        "the leader could not call this node ({why}); check the firewall, or set --peer-advertise"
+        "the leader could not call this node ({why}); check --peer-listen and the firewall, or set --peer-advertise"
     )))
 }

@@ -25,7 +25,7 @@ import java.util.function.Consumer;
  * <p>Earlier copies stay open, and the first final response wins. If the call waited for only one node, a frozen node would block
  * a renewal until the lock is lost. If it canceled slow copies, no renewal would finish on a slow machine.
  *
- * <p>Each node has at most one open copy, or two if the first seems stuck.
+ * <p>Each node has at most one open copy, or two if the first seems stuck. A load balancer can have more.
  */
 final class Call {
     static final String ADVICE = "Check the endpoints, and whether most nodes are running. `palisade dev` starts a test cluster.";
@@ -44,6 +44,9 @@ final class Call {
     private static final long ELECTION_MILLIS = 10_000;
     /** Replaces that time if a new connection to the same endpoint may reach another node. */
     private static final long BALANCER_MILLIS = 1_000;
+    private static final int COPIES_MAX = 2;
+    /** A load balancer may pass several copies in a row to a node that hangs. */
+    private static final int BALANCER_COPIES_MAX = 5;
 
     /** Says whether a call gives up before its caller stops it, once every node has failed. */
     enum Persistence {
@@ -164,13 +167,13 @@ final class Call {
                 ADVICE);
     }
 
-    /** Starts an attempt at the next node that has no open one, or whose only open one seems stuck. */
+    /** Starts an attempt at the next node that has no open one, or whose open ones all seem stuck. */
     private void askNextNode() {
         for (int skipped = 0; skipped < endpoints.size(); skipped++) {
             Endpoint endpoint = endpoints.removeFirst();
             endpoints.addLast(endpoint);
             List<Attempt> copies = open.stream().filter(attempt -> attempt.endpoint.equals(endpoint)).toList();
-            if (copies.size() == 1 && needsNewConnection(copies.get(0))) {
+            if (!copies.isEmpty() && copies.size() < copiesMax(endpoint) && copies.stream().allMatch(this::needsNewConnection)) {
                 nodes.avoid(endpoint, request);
             } else if (!copies.isEmpty()) {
                 continue;
@@ -185,6 +188,11 @@ final class Call {
             return;
         }
         nextAttemptMillis = started.ageMillis() + TICK_MILLIS;
+    }
+
+    private int copiesMax(Endpoint endpoint) {
+        boolean isBalancer = nodes.members.configured.equals(List.of(endpoint)) && !nodes.members.isNode(endpoint);
+        return isBalancer ? BALANCER_COPIES_MAX : COPIES_MAX;
     }
 
     /** Returns whether the attempt may be stuck, because the network has silently dropped its connection. */

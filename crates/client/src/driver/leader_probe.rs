@@ -257,8 +257,8 @@ impl Driver {
         outbound: &mut Option<mpsc::Sender<ClientFrame>>,
     ) {
         let now = Instant::now();
+        self.end_stay(probe, now);
         if !self.is_response_late(now, outbound.is_some()) {
-            self.end_stay(probe, now);
             self.keep_standby(probe, now);
             return probe.handle_idle(now);
         }

@@ -60,12 +60,12 @@ def read(response: bytes) -> Message:
     ],
 )
 def test_body_ends_where_rfc_9112_says(response: bytes, is_reusable: bool) -> None:
-    assert read(response) == (200, BODY, is_reusable)
+    assert read(response) == (200, BODY, is_reusable, 0)
 
 
 @pytest.mark.parametrize("status", [204, 304])
 def test_some_statuses_have_no_body(status: int) -> None:
-    assert read(sized(status, BODY)) == (status, b"", True)
+    assert read(sized(status, BODY)) == (status, b"", True, 0)
 
 
 @pytest.mark.parametrize(

@@ -58,7 +58,7 @@ pub struct ApiLimits {
     pub frame_requests_max: usize,
     /// Sequencers in one `Check` request.
     pub check_items_max: usize,
-    /// Signature operations in progress: verifications of sequencers, and the signing of token floors.
+    /// Signature operations that are queued or running: verifications of sequencers, and the signing of token floors.
     pub verifications_max: usize,
     /// Size of an HTTP body, in bytes.
     pub body_bytes_max: usize,
@@ -79,7 +79,7 @@ impl Default for ApiLimits {
             message_bytes_max: 1 << 20,
             frame_requests_max: 4_096,
             check_items_max: 256,
-            verifications_max: 64,
+            verifications_max: 4_096,
             body_bytes_max: 256 << 10,
             connections_max: 30_000,
             client_requests_per_second: 0,

@@ -117,12 +117,12 @@ async fn a_node_without_majority_rejects_superseded_sequencers() {
     );
 }
 
-/// Number of concurrent calls, which is several times what a node verifies at the same time.
+/// Number of concurrent calls, which is several times the nodes' `--verifications-max`.
 const AT_ONCE: usize = 300;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn known_sequencers_are_checked_also_under_load() {
-    let live = Live::start_busy(3, &[]).await;
+    let live = Live::start_busy(3, &["--verifications-max", "64"]).await;
     let client = live.client(Duration::from_secs(60));
     let session = client.open_session().await.unwrap();
     let guard = session.lock(name("orders")).with_sequencer().acquire().await.unwrap();

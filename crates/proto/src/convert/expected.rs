@@ -74,13 +74,25 @@ fn different_grant(item: &HttpCheckItem, hold: &ClaimedHold, grant_index: u64) -
 /// slot 0. And a leader of an earlier release compares only the lock.
 pub fn enforce(item: &HttpCheckItem, result: v1::CheckResult) -> v1::CheckResult {
     // Without a token, the leader has already refused the item. Otherwise it has verified the signature.
-    if result.token == 0 {
+    if result.token == 0 || is_confirmed_by(item, &result) {
         return result;
     }
     match claimed_hold(item).and_then(|(hold, grant_index)| mismatch(item, &hold, grant_index)) {
         Some(refusal) => v1::CheckResult { key_id: result.key_id, index: result.index, ..refusal },
         None => result,
     }
+}
+
+/// Returns whether the result already shows that all fields match, which saves parsing the sequencer.
+fn is_confirmed_by(item: &HttpCheckItem, result: &v1::CheckResult) -> bool {
+    let HttpCheckItem { sequencer: _, lock, slot, mode, token, session, number, grant_index, capacity } =
+        item;
+    (lock.is_empty() || *lock == result.lock)
+        && slot.is_none_or(|slot| slot == result.slot)
+        && (*capacity == 0 || result.slot < *capacity)
+        && (*mode == 0 || *mode == result.mode)
+        && (*token == 0 || *token == result.token)
+        && [*session, *number, *grant_index] == [0; 3]
 }
 
 /// Returns the hold of an item and its grant index, without verifying a signature.

@@ -12,9 +12,9 @@ use palisade_proto::convert::{self, expected};
 use palisade_proto::v1::{self, check_result::State, response};
 use palisade_raft::Proposal;
 
-use super::{Call, Coordinator};
+use super::{Call, ClientStream, Coordinator};
 use crate::error;
-use crate::signer::{SequencerError, Verified, is_granted_after};
+use crate::signer::{KeySet, SequencerError, Verification, Verified, is_granted_after};
 
 /// One item of a check, after its signature was verified.
 pub(crate) enum CheckItem {
@@ -35,103 +35,115 @@ pub(crate) enum CheckItem {
     Done(v1::CheckResult),
 }
 
+/// The items of a check as far as the signature cache knows them. `None` stands for a sequencer that still needs verifying.
+type Recalled = Vec<Option<CheckItem>>;
+
+/// A check that the leader has yet to answer on a stream.
+struct PendingCheck {
+    coordinator: Arc<Coordinator>,
+    stream: Arc<ClientStream>,
+    tag: u64,
+}
+
 impl Call<'_> {
-    /// Starts a task that answers the check on the caller's stream. Always returns `None`, because a check writes nothing to the
-    /// log.
+    /// Answers the check on the caller's stream. Always returns `None`, because a check writes nothing to the log.
     pub(crate) fn check(&self, request: &v1::CheckRequest) -> Option<Proposal> {
-        let (coordinator, stream, tag) = (self.coordinator.clone(), self.stream.clone(), self.tag);
-        let request = v1::HttpCheckRequest::from(request.clone());
+        let requested = v1::HttpCheckRequest::from(request.clone()).items;
+        let recalled = match self.coordinator.recall_items(&requested) {
+            Ok(recalled) => recalled,
+            Err(error) => return self.fail(error),
+        };
+        let pending = PendingCheck {
+            coordinator: self.coordinator.clone(),
+            stream: self.stream.clone(),
+            tag: self.tag,
+        };
+        // A holder sends the same sequencer with each request, so most checks need no task.
+        if recalled.iter().all(Option::is_some) {
+            pending.confirm(recalled.into_iter().flatten().collect());
+            return None;
+        }
         tokio::spawn(async move {
-            let result = match coordinator.check_confirmed(&request.items).await {
-                Ok(response) => response::Result::Check(response),
-                Err(error) => response::Result::Error(error),
-            };
-            stream.answer(v1::Response { tag, session: 0, index: 0, renewed: false, result: Some(result) });
+            match pending.coordinator.verify_uncached(&requested, recalled).await {
+                Ok(items) => pending.confirm(items),
+                Err(error) => pending.answer(Err(error)),
+            }
         });
         None
     }
 }
 
-impl Coordinator {
-    /// Answers a check. If a result could be outdated, this node first confirms that it still leads.
-    async fn check_confirmed(
-        self: &Arc<Self>,
-        requested: &[v1::HttpCheckItem],
-    ) -> Result<v1::CheckResponse, v1::Error> {
-        let items = self.verify_items(requested).await?;
-        if let Some(response) = self.check_without_leader(&items) {
-            return Ok(response);
+impl PendingCheck {
+    /// Answers the check. If a result could be outdated, this node first confirms that it still leads.
+    fn confirm(self, items: Vec<CheckItem>) {
+        let coordinator = self.coordinator.clone();
+        if let Some(response) = coordinator.check_without_leader(&items) {
+            return self.answer(Ok(response));
         }
-        self.leadership_checks.confirm().await.map_err(error::not_confirmed)?;
-        let response = self.replica.read(|table| respond(table, &items));
-        self.count_results(&response);
-        Ok(response)
+        coordinator.leadership_checks.on_confirmed(Box::new(move |confirmed| {
+            if let Err(why) = confirmed {
+                return self.answer(Err(error::not_confirmed(why)));
+            }
+            let response = self.coordinator.replica.read(|table| respond(table, &items));
+            self.coordinator.count_results(&response);
+            self.answer(Ok(response));
+        }));
     }
 
-    /// Verifies the signatures of a check. Fails if one item is malformed.
+    fn answer(&self, outcome: Result<v1::CheckResponse, v1::Error>) {
+        let result = Some(outcome.map_or_else(response::Result::Error, response::Result::Check));
+        self.stream.answer(v1::Response { tag: self.tag, session: 0, index: 0, renewed: false, result });
+    }
+}
+
+impl Coordinator {
+    /// Verifies the signatures of a check. Fails if one item is malformed, or if too many verifications are waiting.
     pub(crate) async fn verify_items(
-        self: &Arc<Self>,
+        &self,
         requested: &[v1::HttpCheckItem],
     ) -> Result<Vec<CheckItem>, v1::Error> {
-        let claims = expected::claims(requested, self.config.api_limits.check_items_max)?;
-        let mut items = Vec::with_capacity(claims.len());
-        for (claim, requested) in claims.into_iter().zip(requested) {
-            items.push(compare(self.verify_claim(claim).await?, requested));
-        }
-        Ok(items)
+        self.verify_uncached(requested, self.recall_items(requested)?).await
     }
 
-    async fn verify_claim(&self, claim: Claim) -> Result<CheckItem, v1::Error> {
-        match claim {
+    fn recall_items(&self, requested: &[v1::HttpCheckItem]) -> Result<Recalled, v1::Error> {
+        let claims = expected::claims(requested, self.config.api_limits.check_items_max)?;
+        let keys = self.keyring.public_keys();
+        let recall = |(claim, requested)| Some(compare(self.recall(claim, &keys)?, requested));
+        Ok(claims.into_iter().zip(requested).map(recall).collect())
+    }
+
+    fn recall(&self, claim: Claim, keys: &KeySet) -> Option<CheckItem> {
+        Some(match claim {
             Claim::Plain { presented, grant_index } => {
                 // 0 means that the caller doesn't know the grant index. The token equals it, except for holders that
                 // joined a shared lock later.
                 let grant_index = if grant_index == 0 { presented.token.get() } else { grant_index };
-                Ok(CheckItem::Hold {
-                    hold: presented,
-                    grant_index,
-                    client: None,
-                    key: None,
-                    retired_at: None,
-                })
+                CheckItem::Hold { hold: presented, grant_index, client: None, key: None, retired_at: None }
             }
             Claim::Sequencer(text) if text.is_empty() => {
                 let text = "the sequencer is empty; reject the request";
-                Ok(CheckItem::Done(convert::sequencer::refused(State::InvalidSignature, text)))
+                CheckItem::Done(convert::sequencer::refused(State::InvalidSignature, text))
             }
-            Claim::Sequencer(text) => self.verify_sequencer(&text).await,
-        }
+            Claim::Sequencer(text) => item_of(Ok(self.verifications.verifier.recall(&text, keys)?), keys),
+        })
     }
 
-    /// Verifies the signature of a sequencer, unless the result is cached. Fails if too many verifications are running.
-    async fn verify_sequencer(&self, text: &str) -> Result<CheckItem, v1::Error> {
-        let keys = self.keyring.public_keys();
-        let verified = match self.verifier.recall(text, &keys) {
-            Some(verified) => Ok(verified),
-            None => {
-                let permit = self.verifying.clone().try_acquire_owned();
-                let _permit = permit.map_err(|_| error::overloaded())?;
-                // Verifying takes a while. Let other tasks run between two signatures.
-                tokio::task::yield_now().await;
-                self.verifier.verify(text, &keys)
+    async fn verify_uncached(
+        &self,
+        requested: &[v1::HttpCheckItem],
+        mut items: Recalled,
+    ) -> Result<Vec<CheckItem>, v1::Error> {
+        let uncached: Vec<usize> = (0..items.len()).filter(|at| items[*at].is_none()).collect();
+        if !uncached.is_empty() {
+            let texts = uncached.iter().map(|at| requested[*at].sequencer.clone()).collect();
+            let keys = self.keyring.public_keys();
+            let results =
+                self.verifications.verify(texts, keys.clone()).await.ok_or_else(error::overloaded)?;
+            for (at, result) in uncached.into_iter().zip(results) {
+                items[at] = Some(compare(item_of(result, &keys), &requested[at]));
             }
-        };
-        Ok(match verified {
-            Ok(Verified { sequencer, key }) => CheckItem::Hold {
-                hold: convert::sequencer::presented(&sequencer),
-                grant_index: sequencer.grant_index,
-                client: Some(sequencer.client),
-                retired_at: keys.retired_at(&key),
-                key: Some(key),
-            },
-            Err(why) => {
-                let state = match &why {
-                    SequencerError::UnknownKey(_) => State::UnknownKey,
-                    SequencerError::Forged(_) => State::InvalidSignature,
-                };
-                CheckItem::Done(convert::sequencer::refused(state, why.to_string()))
-            }
-        })
+        }
+        items.into_iter().collect::<Option<_>>().ok_or_else(|| error::internal("a sequencer wasn't verified"))
     }
 
     /// Returns the response if this node can give it without the leader, because each item is invalid or its hold has ended.
@@ -154,6 +166,25 @@ impl Coordinator {
     fn count_results(&self, response: &v1::CheckResponse) {
         for result in &response.results {
             self.metrics.sequencer_checked(result.state());
+        }
+    }
+}
+
+fn item_of(verification: Verification, keys: &KeySet) -> CheckItem {
+    match verification {
+        Ok(Verified { sequencer, key }) => CheckItem::Hold {
+            hold: convert::sequencer::presented(&sequencer),
+            grant_index: sequencer.grant_index,
+            client: Some(sequencer.client),
+            retired_at: keys.retired_at(&key),
+            key: Some(key),
+        },
+        Err(why) => {
+            let state = match &why {
+                SequencerError::UnknownKey(_) => State::UnknownKey,
+                SequencerError::Forged(_) => State::InvalidSignature,
+            };
+            CheckItem::Done(convert::sequencer::refused(state, why.to_string()))
         }
     }
 }

@@ -57,7 +57,7 @@ use crate::leadership_checks::LeadershipChecks;
 use crate::metrics::Metrics;
 use crate::news::News;
 use crate::shares::Shares;
-use crate::signer::SequencerVerifier;
+use crate::signer::{SequencerVerifier, VerificationQueue};
 use crate::vitals::Vitals;
 use crate::watches::Watches;
 
@@ -79,7 +79,7 @@ pub(crate) struct Coordinator {
     pub(crate) nonce: u64,
     pub(crate) metrics: Metrics,
     pub(crate) keyring: Arc<Keyring>,
-    pub(crate) verifier: SequencerVerifier,
+    verifications: Arc<VerificationQueue>,
     pub(crate) watches: Arc<Watches>,
     pub(crate) news: News,
     pub(crate) audit: Arc<Audit>,
@@ -125,7 +125,10 @@ impl Coordinator {
             nonce,
             metrics: Metrics::default(),
             keyring,
-            verifier: SequencerVerifier::new(CACHED_SEQUENCERS),
+            verifications: VerificationQueue::new(
+                SequencerVerifier::new(CACHED_SEQUENCERS),
+                verifying.clone(),
+            ),
             watches,
             news: News::default(),
             audit,

@@ -14,8 +14,8 @@ use tokio::sync::Semaphore;
 
 use super::Signer;
 
-/// Fewer sequencers are signed at once, because waking another thread would cost about as much.
-const ELSEWHERE_MIN: usize = 8;
+/// Fewer sequencers are signed or verified on the request thread, because waking another thread would add about as much latency.
+pub(super) const ELSEWHERE_MIN: usize = 8;
 
 /// The sequencer for one part of a grant, without its signature.
 pub(crate) struct Unsigned {
@@ -34,9 +34,14 @@ pub(crate) struct SigningThreads(Arc<Semaphore>);
 
 impl Default for SigningThreads {
     fn default() -> Self {
-        let cores = available_parallelism().map_or(1, NonZero::get);
-        Self(Arc::new(Semaphore::new((cores - 1).max(1))))
+        Self(spare_cores())
     }
+}
+
+/// Returns one permit for each core that the request thread doesn't need, and at least one.
+pub(super) fn spare_cores() -> Arc<Semaphore> {
+    let cores = available_parallelism().map_or(1, NonZero::get);
+    Arc::new(Semaphore::new((cores - 1).max(1)))
 }
 
 impl SigningThreads {

@@ -4,6 +4,7 @@
 
 mod key;
 mod later;
+mod queue;
 mod verifier;
 
 use base64::Engine;
@@ -20,6 +21,7 @@ use sha2::{Digest, Sha256};
 
 use self::key::SigningKey;
 pub(crate) use self::later::{Signed, SigningThreads, Unsigned};
+pub(crate) use self::queue::{Verification, VerificationQueue};
 pub(crate) use self::verifier::{KeySet, RetiredKey, SequencerError, SequencerVerifier, Verified};
 
 /// One Ed25519 signing key.

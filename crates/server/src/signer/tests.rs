@@ -217,3 +217,19 @@ fn a_retired_key_is_valid_only_for_earlier_grants() {
     assert!(matches!(verifier.verify(&text, &retired_at(earlier)), Err(SequencerError::UnknownKey(_))));
     assert!(is_granted_after(&table, sequencer.acquisition, earlier));
 }
+
+#[tokio::test]
+async fn a_full_verification_queue_refuses_until_it_drains() {
+    let (signer, keys) = signer();
+    let keys = std::sync::Arc::new(keys);
+    let queue = VerificationQueue::new(SequencerVerifier::new(16), tokio::sync::Semaphore::new(4).into());
+    let mut texts = vec!["forged".to_owned(); 20];
+    texts[7] = signer.sign(&held_sequencer());
+    let verify = || queue.verify(texts.clone(), keys.clone());
+
+    let (first, second) = tokio::join!(verify(), verify());
+    let first = first.expect("a request may be larger than the limit");
+    assert_eq!(Vec::from_iter((0..20).filter(|at| first[*at].is_ok())), [7]);
+    assert_eq!(second, None);
+    assert_eq!(verify().await, Some(first));
+}

@@ -10,9 +10,11 @@ use palisade_core::ids::{ClusterId, KeyId};
 use palisade_core::sequencer::{ALGORITHM, SEQUENCER_TYPE, Sequencer};
 use palisade_core::sequencer_text;
 use parking_lot::Mutex;
-use sha2::{Digest, Sha256};
 
 use super::Signer;
+
+/// Limits the sequencer text in each half of the cache. Long lock and client names make a sequencer up to four times larger.
+const HALF_BYTES_MAX: usize = 16 << 20;
 
 /// The public keys that can verify sequencers. It is empty if the node has no cluster key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -97,20 +99,21 @@ pub(crate) struct Verified {
     pub(crate) key: KeyId,
 }
 
-#[derive(Debug)]
 pub(crate) struct SequencerVerifier {
     cache: Mutex<Cache>,
     /// Maximum size of each half of the cache.
     half_max: usize,
 }
 
-/// Verified sequencers with the public key that signed them, by the SHA-256 hash of their text.
+/// Verified sequencers with the public key that signed them, keyed by their text. A cryptographic digest would save
+/// memory, but computing it would be the most expensive step of a check.
 ///
 /// When the newer half is full, it replaces the older one. A sequencer that is used moves to the newer half.
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct Cache {
-    newer: HashMap<[u8; 32], (Verified, [u8; 32])>,
-    older: HashMap<[u8; 32], (Verified, [u8; 32])>,
+    newer: HashMap<Box<str>, (Verified, [u8; 32])>,
+    older: HashMap<Box<str>, (Verified, [u8; 32])>,
+    newer_bytes: usize,
 }
 
 impl SequencerVerifier {
@@ -121,13 +124,12 @@ impl SequencerVerifier {
 
     /// Returns a cached sequencer if its key is still valid. This is much cheaper than [`Self::verify`].
     pub(crate) fn recall(&self, text: &str, keys: &KeySet) -> Option<Verified> {
-        let text_hash: [u8; 32] = Sha256::digest(text).into();
         let mut cache = self.cache.lock();
-        let (verified, public) = match cache.newer.get(&text_hash) {
+        let (verified, public) = match cache.newer.get(text) {
             Some(found) => found.clone(),
             None => {
-                let found = cache.older.remove(&text_hash)?;
-                cache.insert(text_hash, found.clone(), self.half_max);
+                let (text, found) = cache.older.remove_entry(text)?;
+                cache.insert(text, found.clone(), self.half_max);
                 found
             }
         };
@@ -137,26 +139,26 @@ impl SequencerVerifier {
         is_valid.then_some(verified)
     }
 
-    /// Verifies a sequencer and caches the result. Checking a signature is slow, so the caller should let other tasks run between
-    /// two calls.
+    /// Verifies a sequencer and caches the result. Checking a signature is slow, so requests go through `VerificationQueue`.
     pub(crate) fn verify(&self, text: &str, keys: &KeySet) -> Result<Verified, SequencerError> {
         // Another task may have verified it since the caller looked into the cache.
         if let Some(verified) = self.recall(text, keys) {
             return Ok(verified);
         }
         let (verified, public) = verify(text, keys)?;
-        let text_hash = Sha256::digest(text).into();
-        self.cache.lock().insert(text_hash, (verified.clone(), public), self.half_max);
+        self.cache.lock().insert(text.into(), (verified.clone(), public), self.half_max);
         Ok(verified)
     }
 }
 
 impl Cache {
-    fn insert(&mut self, text_hash: [u8; 32], found: (Verified, [u8; 32]), half_max: usize) {
-        if self.newer.len() >= half_max {
+    fn insert(&mut self, text: Box<str>, found: (Verified, [u8; 32]), half_max: usize) {
+        if self.newer.len() >= half_max || self.newer_bytes >= HALF_BYTES_MAX {
             self.older = std::mem::take(&mut self.newer);
+            self.newer_bytes = 0;
         }
-        self.newer.insert(text_hash, found);
+        self.newer_bytes += text.len();
+        self.newer.insert(text, found);
     }
 }
 

@@ -17,7 +17,7 @@ mod marks;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use self::lock::FileLock;
@@ -38,7 +38,7 @@ pub struct FileResource {
     marks: PathBuf,
     lock: PathBuf,
     lock_timeout: Duration,
-    /// Threads of this process wait here, so that only one of them polls the file lock.
+    /// Threads of this process wait for each other here, without polling and without a timeout.
     thread_lock: Mutex<()>,
 }
 
@@ -61,11 +61,12 @@ impl FileResource {
         };
         check()?;
         lock::create(&resource.lock)?;
-        let lock = resource.lock()?;
+        let (turn, lock) = resource.lock()?;
         check()?;
         marks::save(&Marks::default(), &resource.marks, &lock)?;
         let folder = folder_of(&resource.path);
         folders::sync_with_parents(folder).map_err(|source| storage("syncing", folder, source))?;
+        drop(turn);
         Ok(resource)
     }
 
@@ -102,11 +103,11 @@ impl FileResource {
         })
     }
 
-    fn lock(&self) -> Result<FileLock, FenceError> {
+    fn lock(&self) -> Result<(MutexGuard<'_, ()>, FileLock), FenceError> {
         if !exists(&self.lock)? && !exists(&self.marks)? {
             return Err(FenceError::NoMarks { store: shown(&self.marks) });
         }
-        FileLock::acquire(&self.lock, self.lock_timeout)
+        FileLock::acquire(&self.lock, &self.thread_lock, self.lock_timeout)
     }
 }
 
@@ -137,8 +138,7 @@ impl FenceStore for FileResource {
         step: &Step,
         mut write: impl FnMut(Option<HighWaterMark>, &mut FileContents) -> Result<R, FenceError>,
     ) -> Result<R, FenceError> {
-        let _thread_lock = self.thread_lock.lock().unwrap_or_else(PoisonError::into_inner);
-        let lock = self.lock()?;
+        let (_turn, lock) = self.lock()?;
         let before = marks::load(&self.marks)?;
         let mut marks = before.clone();
         let mark = marks.apply(step)?;

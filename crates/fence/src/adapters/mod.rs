@@ -3,6 +3,7 @@
 //!
 #![cfg_attr(not(doctest), doc = include_str!("mod.md"))]
 
+mod busy;
 pub mod file;
 mod folders;
 mod marks;

@@ -12,12 +12,14 @@ mod commits;
 mod settings;
 
 use std::sync::{Mutex, MutexGuard, Once};
+use std::time::Duration;
 
 use palisade_core::ids::Slot;
 use palisade_core::token::Token;
 use rusqlite::{Connection, ErrorCode, OptionalExtension, Transaction, TransactionBehavior, params};
 
 use self::commits::{Commits, State};
+use super::busy::BusyWait;
 use super::warning::warn_once;
 use super::{FenceStore, now};
 use crate::admit::{Act, Change, HighWaterMark, Step};
@@ -190,16 +192,55 @@ impl FenceStore for SqliteResource {
         &self,
         (): (),
         step: &Step,
-        mut write: impl FnMut(Option<HighWaterMark>, &mut Transaction<'_>) -> Result<R, FenceError>,
+        write: impl FnMut(Option<HighWaterMark>, &mut Transaction<'_>) -> Result<R, FenceError>,
     ) -> Result<R, FenceError> {
         let behavior = match step.change {
             Change::Read => TransactionBehavior::Deferred,
             Change::Admit { .. } | Change::Reset(_) => TransactionBehavior::Immediate,
         };
-        let mut connection = self.connection()?;
-        let mut transaction = connection
-            .transaction_with_behavior(behavior)
-            .map_err(|error| failed("starting a transaction", error))?;
+        let mut wait = BusyWait::default();
+        loop {
+            let connection = self.connection()?;
+            let starting = |error| failed("starting a transaction", error);
+            if let Some(transaction) = try_begin(&connection, behavior, &wait).map_err(starting)? {
+                return self.run(transaction, step, write);
+            }
+            drop(connection);
+            wait.pause();
+        }
+    }
+}
+
+/// Begins a transaction without waiting inside SQLite. Returns `None` if the database is busy and the caller should retry.
+fn try_begin<'a>(
+    connection: &'a Connection,
+    behavior: TransactionBehavior,
+    wait: &BusyWait,
+) -> rusqlite::Result<Option<Transaction<'a>>> {
+    let millis: u32 = connection.pragma_query_value(None, "busy_timeout", |row| row.get(0))?;
+    let timeout = Duration::from_millis(millis.into());
+    // The application may have its own busy handler, which setting a timeout would remove.
+    if timeout.is_zero() {
+        return Transaction::new_unchecked(connection, behavior).map(Some);
+    }
+    connection.busy_timeout(Duration::ZERO)?;
+    let begun = Transaction::new_unchecked(connection, behavior);
+    connection.busy_timeout(timeout)?;
+    let is_busy =
+        |error: &rusqlite::Error| error.sqlite_error_code() == Some(rusqlite::ErrorCode::DatabaseBusy);
+    match begun {
+        Err(error) if is_busy(&error) && wait.is_within(timeout) => Ok(None),
+        begun => begun.map(Some),
+    }
+}
+
+impl SqliteResource {
+    fn run<R>(
+        &self,
+        mut transaction: Transaction<'_>,
+        step: &Step,
+        mut write: impl FnMut(Option<HighWaterMark>, &mut Transaction<'_>) -> Result<R, FenceError>,
+    ) -> Result<R, FenceError> {
         // An error drops the transaction, which rolls it back.
         let mark = self.marks.apply(&transaction, step)?;
         let (written, state) = self.commits.watch(|| write(mark, &mut transaction));

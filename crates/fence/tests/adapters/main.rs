@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used, reason = "a failed test may panic")]
 
 mod aliases;
+mod busy;
 mod file;
 mod file_failures;
 mod memory;

@@ -3,14 +3,12 @@
 use std::fs::{self, File, Metadata, OpenOptions, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::thread;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::{shown, storage};
+use crate::adapters::busy::BusyWait;
 use crate::error::FenceError;
-
-/// Time between two attempts to get the lock from another process.
-const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The lock of a resource. It ends when this value is dropped, or when the process dies.
 #[derive(Debug)]
@@ -26,20 +24,30 @@ pub(super) fn create(path: &Path) -> Result<(), FenceError> {
 }
 
 impl FileLock {
-    pub(super) fn acquire(path: &Path, timeout: Duration) -> Result<Self, FenceError> {
-        let file = OpenOptions::new().append(true).open(path).map_err(|error| failed(path, error))?;
-        let mut waited = Duration::ZERO;
+    /// Takes this process's mutex and the file lock. Only the wait for another process counts toward the timeout.
+    pub(super) fn acquire<'a>(
+        path: &Path,
+        threads: &'a Mutex<()>,
+        timeout: Duration,
+    ) -> Result<(MutexGuard<'a, ()>, Self), FenceError> {
+        let mut wait = BusyWait::default();
+        let mut opened = None;
         loop {
+            let turn = threads.lock().unwrap_or_else(PoisonError::into_inner);
+            let file = opened.map_or_else(|| OpenOptions::new().append(true).open(path), Ok);
+            let file = file.map_err(|error| failed(path, error))?;
             match file.try_lock() {
-                Ok(()) => break,
-                Err(TryLockError::WouldBlock) if waited < timeout => thread::sleep(RETRY_INTERVAL),
+                Ok(()) => {
+                    let lock = Self { file, path: path.to_owned() };
+                    return lock.check().map(|()| (turn, lock));
+                }
+                Err(TryLockError::WouldBlock) if wait.is_within(timeout) => opened = Some(file),
                 Err(TryLockError::WouldBlock) => return Err(FenceError::Busy { path: path.to_owned() }),
                 Err(TryLockError::Error(error)) => return Err(failed(path, error)),
             }
-            waited += RETRY_INTERVAL;
+            drop(turn);
+            wait.pause();
         }
-        let lock = Self { file, path: path.to_owned() };
-        lock.check().map(|()| lock)
     }
 
     /// Fails if somebody has deleted or replaced the lock file. Another process could then have a lock as well.

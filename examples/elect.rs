@@ -63,10 +63,10 @@ async fn watch(election: &Election) -> Result<(), Box<dyn Error>> {
 async fn main() -> Result<(), Box<dyn Error>> {
     let client = Client::new(ClientConfig::from_env()?)?;
     let election = client.election(LockName::new("orders/leader")?);
-    match std::env::args().nth(1) {
-        Some(address) => lead(&client, &election, &address).await?,
-        None => watch(&election).await?,
-    }
+    let outcome = match std::env::args().nth(1) {
+        Some(address) => lead(&client, &election, &address).await,
+        None => watch(&election).await,
+    };
     client.close().await;
-    Ok(())
+    outcome
 }

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use palisade_client::{Client, ClientConfig, LockName};
 use palisade_fence::adapters::file::FileResource;
+use palisade_fence::error::FenceError;
 use palisade_fence::fence::{Fence, Scope};
 
 async fn append(client: &Client, file: FileResource) -> Result<(), Box<dyn Error>> {
@@ -23,10 +24,14 @@ async fn append(client: &Client, file: FileResource) -> Result<(), Box<dyn Error
 
     let session = client.open_session().await?; // kept alive in the background
     let held = session.lock(lock).timeout(Duration::from_secs(30)).acquire().await?;
-    let seen = orders.claim_and_read(&held, |file| file.read())?; // from now on, older holders are rejected
-    let line = format!("line after {} bytes, token {}\n", seen.len(), held.token());
-    orders.write(&held, |file| file.append(line.as_bytes()))?; // fails if a newer holder has claimed or written
-    held.release().await?;
+    // The fence can block for 10 s. On the runtime's own threads, that would stop the lease renewals.
+    let writing = tokio::task::spawn_blocking(move || {
+        let seen = orders.claim_and_read(&held, |file| file.read())?; // from now on, older holders are rejected
+        let line = format!("line after {} bytes, token {}\n", seen.len(), held.token());
+        orders.write(&held, |file| file.append(line.as_bytes()))?; // fails if a newer holder has claimed or written
+        Ok::<_, FenceError>(held)
+    });
+    writing.await??.release().await?;
     Ok(session.close().await?)
 }
 
@@ -39,8 +44,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
         Some(_) | None => FileResource::open(&path)?,
     };
     let client = Client::new(ClientConfig::from_env()?)?;
-    append(&client, file).await?;
-    client.close().await;
+    let outcome = append(&client, file).await;
+    client.close().await; // also releases the lock after an error
+    outcome?;
     print!("{}", std::fs::read_to_string(Path::new(&path))?);
     Ok(())
 }

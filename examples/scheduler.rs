@@ -208,7 +208,8 @@ async fn campaign(
 
 // Use only the main thread. With several threads, another one could receive the SIGSTOP of `--stop`, and the writing thread
 // could run on for a moment.
-#[tokio::main(flavor = "current_thread")]
+// The file fence can block for 10 s. It runs on the main thread, so the worker thread keeps renewing the lease meanwhile.
+#[tokio::main(worker_threads = 1)]
 async fn main() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
     let mut config =

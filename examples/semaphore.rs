@@ -43,10 +43,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
         export(&session, 5),
         export(&session, 6),
     );
+    client.close().await;
     for result in [a, b, c, d, e, f] {
         result?;
     }
-    session.close().await?;
-    client.close().await;
     Ok(())
 }

@@ -22,7 +22,7 @@ const STREAM_ONLY_MESSAGES: [&str; 6] =
 const OPTIONAL_RPCS: [&str; 5] = ["Batch", "Poll", "ListRuns", "ListJobs", "CheckSequencer"];
 
 /// Fields that contain a secret.
-const SECRET_FIELDS: [&str; 2] = ["key", "access_token"];
+const SECRET_FIELDS: [&str; 3] = ["key", "access_token", "sequencer"];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=build.rs");

@@ -52,12 +52,15 @@ pub(crate) struct Nothing {}
 
 /// Builds the gRPC service. `Append` and `Claim` need a sequencer, `List` doesn't.
 pub(crate) fn service(orders: Orders, layer: SequencerLayer<Grpc>) -> axum::Router {
+    writes(Orders::clone(&orders)).layer(layer).merge(list(orders))
+}
+
+/// Builds the methods that need a layer in front of them.
+pub(crate) fn writes(orders: Orders) -> axum::Router {
     axum::Router::new()
         .route("/orders.v1.Orders/Append", post(append))
         .route("/orders.v1.Orders/Claim", post(claim))
-        .layer(layer)
-        .with_state(Orders::clone(&orders))
-        .merge(list(orders))
+        .with_state(orders)
 }
 
 /// Builds the method `List`. It isn't behind the layer, because it needs no sequencer.

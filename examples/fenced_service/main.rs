@@ -20,7 +20,7 @@
 //! `palisade top` show them.
 //!
 //! The service checks each request without a call to the cluster. It uses the client library only to fetch the cluster ID and the
-//! public keys, and for its reports. These reports need the right `fence`.
+//! public keys, and for its reports. These reports need the right `fence`. With `--rpc`, it asks the cluster about each request.
 //!
 //! `--wrong FAULT` gives the service a deliberate bug. Use it to see how `palisade conform` and `palisade drill` detect the bug.
 
@@ -79,6 +79,9 @@ struct Arguments {
     /// Name of this service in reports about rejected writes
     #[arg(long, default_value = "order-book", value_parser = ResourceName::new)]
     resource: ResourceName,
+    /// Verify sequencers by RPC instead of offline
+    #[arg(long, conflicts_with = "wrong")]
+    rpc: bool,
     /// Give the service a fault, to test `palisade conform` and `palisade drill`
     #[arg(long, value_enum)]
     wrong: Option<Fault>,
@@ -100,6 +103,20 @@ fn service(orders: Orders, verifier: Arc<Verifier>, keys: Arc<KeyRefresh>) -> ax
         .layer(http.on_unknown_key(move |_| keys.request_refresh()))
         .with_state(Orders::clone(&orders))
         .merge(grpc::service(orders, grpc.on_unknown_key(move |_| grpc_keys.request_refresh())))
+}
+
+/// Builds the same service with layers that ask the cluster. The handlers don't change.
+fn service_by_rpc(orders: Orders, client: Client, lock: LockName) -> axum::Router {
+    let report = |error: &FenceError| log(error.to_string());
+    let http = SequencerLayer::http_rpc(client.clone(), lock.clone()).with_stats(Arc::clone(orders.stats()));
+    let grpc = SequencerLayer::grpc_rpc(client, lock).with_stats(Arc::clone(orders.stats()));
+    axum::Router::new()
+        .route("/orders", get(all).post(append))
+        .route("/claim", post(claim))
+        .layer(http.allow_unfenced_reads().on_check_error(report))
+        .with_state(Orders::clone(&orders))
+        .merge(grpc::writes(Orders::clone(&orders)).layer(grpc.on_check_error(report)))
+        .merge(grpc::list(orders))
 }
 
 /// Serves the counts of the fence for Prometheus.
@@ -207,7 +224,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let stats = Arc::new(FenceStats::for_resource(arguments.resource.clone()));
     let counted = Arc::clone(&stats);
     let _reporter = client.rejection_reporter(arguments.resource, move || counted.take_rejections());
-    let keys = refresh_keys(client, Arc::clone(&verifier))?;
+    let keys = refresh_keys(client.clone(), Arc::clone(&verifier))?;
     if arguments.wrong == Some(Fault::ForgetsMarks) {
         wrong::forget_marks(&arguments.data)?;
     }
@@ -220,6 +237,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }));
     let metrics = metrics(Arc::clone(&orders));
     let service = match arguments.wrong {
+        None if arguments.rpc => service_by_rpc(orders, client, arguments.lock),
         None => service(orders, verifier, keys),
         Some(fault) => wrong::service(fault, orders, verifier, keys, &arguments.data, arguments.lock),
     };

@@ -7,6 +7,8 @@ use palisade_core::held_lock::{HeldLock, NotHolding};
 use palisade_core::ids::{ClientName, LockName, Slot};
 use palisade_core::mode::Mode;
 use palisade_core::reply::EndReason;
+use palisade_core::sequencer_check::{CheckError, SequencerChecker};
+use palisade_core::sequencer_text;
 use palisade_core::token::Token;
 use palisade_proto::convert::{common, expected};
 use palisade_proto::v1;
@@ -24,6 +26,7 @@ const ITEM_BYTES: usize = 256;
 
 /// The result of checking a sequencer.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[must_use = "a stale or forged sequencer is a result, not an error; match on it, or call `Client::require_current`"]
 pub enum CheckResult {
     /// The holder had the lock during this call. It can lose it at any moment, so compare its token with the highest one that
     /// you have accepted, in one step with the write. A `Fence` of `palisade-fence` does that.
@@ -81,7 +84,34 @@ impl fmt::Display for CheckResult {
 }
 
 impl Client {
+    /// Asks the cluster whether the sender of a sequencer still holds `lock`, and fails unless it does. Linearizable.
+    ///
+    /// The holder can lose the lock right after the call. Pass the result to a `Fence` in `palisade-fence`, which compares the
+    /// token atomically with the write, and also rejects shared holders and other slots.
+    ///
+    /// # Errors
+    ///
+    /// See [`CheckError`], which has one variant for each response that a service should send.
+    pub async fn require_current(&self, lock: &LockName, sequencer: &str) -> Result<CurrentHold, CheckError> {
+        if sequencer.is_empty() {
+            return Err(CheckError::Missing);
+        }
+        // The cluster reports malformed text as an invalid signature, but a service responds differently to the two.
+        let parts = sequencer_text::parse(sequencer).map_err(|why| CheckError::Malformed(why.to_string()))?;
+        let item = v1::HttpCheckItem {
+            sequencer: sequencer.to_owned(),
+            lock: lock.to_string(),
+            ..Default::default()
+        };
+        let undecided = |error: CallError| CheckError::Undecided(error.into());
+        let result = self.check_items(vec![item]).await.map_err(undecided)?.pop();
+        let verdict = result.and_then(|result| verdict(&result, lock, parts.header.kid));
+        verdict.unwrap_or_else(|| Err(undecided(wire::unexpected())))
+    }
+
     /// Asks the cluster whether the holder of this sequencer still has its lock. Linearizable.
+    ///
+    /// A stale or forged sequencer isn't an error here. To reject it with `?`, use [`Client::require_current`].
     ///
     /// A caller can send you a valid sequencer of a different lock, and the result is then `Current` too. So compare the lock
     /// in the result with the lock that protects your data. [`Client::check_sequencer`] does this for you, and so does a `Fence` of
@@ -140,16 +170,55 @@ impl Client {
     }
 }
 
+impl SequencerChecker for Client {
+    async fn confirm_current(&self, lock: &LockName, sequencer: &str) -> Result<(), CheckError> {
+        let outcome = self.require_current(lock, sequencer).await;
+        // A layer hides this reason from its caller, and the service's handler never runs.
+        if let Err(CheckError::Undecided(error)) = &outcome {
+            tracing::warn!(%lock, %error, "could not check a sequencer");
+        }
+        outcome.map(drop)
+    }
+}
+
+/// Converts a result for `require_current`. Returns `None` if a required field is missing or invalid.
+fn verdict(
+    result: &v1::CheckResult,
+    lock: &LockName,
+    kid: String,
+) -> Option<Result<CurrentHold, CheckError>> {
+    let lock = lock.clone();
+    let token = Token::new(result.token);
+    Some(Err(match result.state() {
+        State::Current => return current_hold(result).map(Ok),
+        State::Superseded | State::Ended => {
+            let superseded_by = Token::new(result.superseded_by);
+            CheckError::Stale { lock, slot: Slot(result.slot), token: token?, superseded_by }
+        }
+        State::UnknownKey => CheckError::UnknownKey { kid },
+        State::InvalidSignature => CheckError::Forged,
+        State::WrongLock => {
+            CheckError::WrongLock { presented: LockName::new(&result.lock).ok()?, expected: lock }
+        }
+        State::NeverGranted => CheckError::NeverGranted { lock, token: token? },
+        State::Unspecified => return None,
+    }))
+}
+
+fn current_hold(result: &v1::CheckResult) -> Option<CurrentHold> {
+    Some(CurrentHold {
+        lock: LockName::new(&result.lock).ok()?,
+        slot: Slot(result.slot),
+        mode: common::mode_from(result.mode).ok()?,
+        token: Token::new(result.token)?,
+        client: ClientName::new(&result.client).ok()?,
+    })
+}
+
 /// Converts a result. Returns `None` if a required field is missing or invalid.
 fn convert(result: v1::CheckResult) -> Option<CheckResult> {
     Some(match result.state() {
-        State::Current => CheckResult::Current(CurrentHold {
-            lock: LockName::new(&result.lock).ok()?,
-            slot: Slot(result.slot),
-            mode: common::mode_from(result.mode).ok()?,
-            token: Token::new(result.token)?,
-            client: ClientName::new(&result.client).ok()?,
-        }),
+        State::Current => CheckResult::Current(current_hold(&result)?),
         State::Superseded => CheckResult::Superseded { by: Token::new(result.superseded_by)? },
         State::Ended => CheckResult::Ended {
             ended: common::ended_from(result.ended).unwrap_or(EndReason::Forgotten),

@@ -12,7 +12,7 @@ use palisade_proto::v1;
 use palisade_proto::v1::request::Op;
 use palisade_proto::v1::response::Result as ResponseBody;
 use tokio::runtime::Handle;
-use tokio::sync::{Mutex, mpsc, oneshot};
+use tokio::sync::{Mutex, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Status;
 
@@ -27,6 +27,8 @@ use crate::wire::{self, call};
 
 /// Maximum number of commands that wait for the client's background task.
 const COMMANDS_MAX: usize = 1_024;
+/// Maximum number of sequencers that the background task checks at a time.
+const CHECKS_MAX: usize = 4_096;
 /// If a node does not respond to a unary call within this time, the client tries the next one.
 const UNARY_TIMEOUT: Duration = Duration::from_secs(2);
 /// After a unary call was denied (TLS failed, the credential is invalid, or a right is missing), the client waits this long and
@@ -47,7 +49,7 @@ impl Client {
     ///
     /// If the configuration is invalid, or if this is called outside of a tokio runtime.
     pub fn new(config: ClientConfig) -> Result<Self, ConfigError> {
-        Self::with_host(config, Host::system())
+        Self::start(config, None)
     }
 
     /// Does the same as [`Client::new`], but with another clock, network and source of random numbers. Simulations use it.
@@ -56,6 +58,12 @@ impl Client {
     ///
     /// As [`Client::new`].
     pub fn with_host(config: ClientConfig, host: Host) -> Result<Self, ConfigError> {
+        Self::start(config, Some(host))
+    }
+
+    fn start(config: ClientConfig, custom_host: Option<Host>) -> Result<Self, ConfigError> {
+        let has_watchdog = custom_host.is_none();
+        let host = custom_host.unwrap_or_else(Host::system);
         let state_file = config.state_file.as_deref().map(open_state_file).transpose()?;
         let settings = Arc::new(Settings::try_from(config)?);
         let runtime = Handle::try_current().map_err(|_| ConfigError::NoRuntime)?;
@@ -64,10 +72,18 @@ impl Client {
         let driver = Driver::new(settings.clone(), host.clone(), dropped.clone());
         let pauses = driver.pauses.clone();
         runtime.spawn(driver.run(incoming));
-        let state_file = state_file.map(Mutex::new);
-        Ok(Self {
-            handle: Arc::new(ClientHandle { commands, dropped, runtime, host, settings, pauses, state_file }),
-        })
+        let handle = ClientHandle {
+            commands,
+            check_room: Arc::new(Semaphore::new(CHECKS_MAX)),
+            has_watchdog,
+            dropped,
+            runtime,
+            host,
+            settings,
+            pauses,
+            state_file: state_file.map(Mutex::new),
+        };
+        Ok(Self { handle: Arc::new(handle) })
     }
 
     /// Opens a session. It is kept alive until it is closed, dropped or lost.

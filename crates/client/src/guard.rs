@@ -148,7 +148,7 @@ impl LockGuard {
     pub fn suspended(&self) -> impl Future<Output = SessionState> + Send + 'static {
         let held = self.held.clone();
         async move {
-            let mut states = held.acquisition.session.shared.states();
+            let mut states = held.acquisition.session.watched_states();
             let stopped =
                 states.wait_for(|state| matches!(state, SessionState::Suspended | SessionState::Lost(_)));
             tokio::select! {

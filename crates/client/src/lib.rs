@@ -20,7 +20,7 @@
 //!
 //! The rest is for *resources*, the storage or services that a lock protects:
 //!
-//! - [`Client::check`] asks whether a sequencer (a signed proof of a grant) is still current.
+//! - [`Client::require_current`] fails unless a sequencer (a signed proof of a grant) is still current.
 //! - A [`FloorWatch`] follows the token floors, which are the lowest tokens that can still be valid.
 //! - [`EarlyFencing`] confirms to the cluster that the resource rejects old tokens, so that a lock-delay can end early.
 //! - A [`RejectionReporter`] reports rejected writes to the cluster.
@@ -99,6 +99,7 @@ pub use palisade_core::payload::{Payload, PayloadTooLong};
 pub use palisade_core::rejections::{Reason, Refused, RejectedBy, Rejections, StaleHolder};
 pub use palisade_core::reply::{EndReason, HolderView, PreviousHolder};
 pub use palisade_core::rights::{Right, RightError, Verb};
+pub use palisade_core::sequencer_check::{CheckError, SequencerChecker};
 pub use palisade_core::token::Token;
 /// Clocks, networks and random numbers, for [`Client::with_host`] and [`deadline`].
 pub use palisade_host as host;

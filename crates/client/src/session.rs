@@ -38,9 +38,10 @@ impl Session {
 
     /// Returns a channel that is notified when the state changes. It keeps only the latest state.
     ///
-    /// `Suspended` arrives up to 0.1 s after [`Session::state`] and [`LockGuard::check`](crate::LockGuard::check) report it.
+    /// `Suspended` arrives up to 0.1 s after [`Session::state`] and [`LockGuard::check`](crate::LockGuard::check) report it,
+    /// or 0.2 s if the client's runtime is blocked.
     pub fn states(&self) -> watch::Receiver<SessionState> {
-        self.handle.shared.states()
+        self.handle.watched_states()
     }
 
     /// Returns how long you can rely on the session without another keepalive. `None` means that you can't rely on it now.

@@ -33,6 +33,7 @@ pub mod reports;
 pub mod rights;
 pub mod runs;
 pub mod sequencer;
+pub mod sequencer_check;
 pub mod sequencer_text;
 pub mod session;
 pub mod signed_floor;

@@ -6,6 +6,8 @@
 //! Signatures are created and verified elsewhere. Don't use the claims before the signature has been
 //! verified.
 
+use std::fmt;
+
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::Serialize;
@@ -38,7 +40,7 @@ pub enum TextError {
 }
 
 /// The decoded parts of a JWS in compact form. They haven't been verified yet.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Compact<'a> {
     pub header: SequencerHeader,
     /// The claims as JSON. They aren't parsed yet, because they depend on the purpose of the text.
@@ -47,6 +49,13 @@ pub struct Compact<'a> {
     pub signing_input: &'a str,
     /// An Ed25519 signature.
     pub signature: [u8; 64],
+}
+
+/// Omits the parts from which a reader could rebuild the sequencer.
+impl fmt::Debug for Compact<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Compact").field("header", &self.header).finish_non_exhaustive()
+    }
 }
 
 impl Compact<'_> {

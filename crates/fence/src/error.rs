@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use palisade_core::held_lock::NotHolding;
 use palisade_core::ids::{LockName, Slot};
 use palisade_core::mode::Mode;
+use palisade_core::sequencer_check::CheckError;
 use palisade_core::token::Token;
 
 /// The reason why a claim or a write failed.
@@ -180,6 +181,42 @@ pub enum FenceError {
     /// The token was accepted, but the caller's own write returned an error.
     #[error("the write failed: {0}")]
     Effect(#[source] Box<dyn Error + Send + Sync>),
+    /// A check by RPC found that the hold has ended, and named no newer holder. Like `Stale`, this is final.
+    #[error(
+        "stale: {lock} (slot {slot}) is no longer held under token {presented}; stop working, then acquire the lock again"
+    )]
+    HoldEnded {
+        /// The lock.
+        lock: LockName,
+        /// The slot.
+        slot: Slot,
+        /// The rejected token.
+        presented: Token,
+    },
+    /// A check by RPC got no verdict from the cluster. The caller may still hold its lock.
+    #[error("could not check the sequencer: {0}")]
+    CheckFailed(#[source] Box<dyn Error + Send + Sync>),
+}
+
+impl From<CheckError> for FenceError {
+    fn from(error: CheckError) -> Self {
+        match error {
+            CheckError::Missing => Self::NoSequencer,
+            CheckError::Malformed(why) => Self::Malformed(why),
+            CheckError::Forged => Self::Forged,
+            CheckError::UnknownKey { kid } => Self::UnknownKey { kid },
+            CheckError::WrongLock { presented, expected } => {
+                Self::WrongLock { presented, expected: expected.to_string() }
+            }
+            CheckError::Stale { lock, slot, token: presented, superseded_by } => match superseded_by {
+                Some(lowest_accepted) => Self::Stale { lock, slot, presented, lowest_accepted },
+                None => Self::HoldEnded { lock, slot, presented },
+            },
+            CheckError::NeverGranted { lock, token } => NotHolding::Lost { lock, token }.into(),
+            CheckError::Undecided(source) => Self::CheckFailed(source),
+            other => Self::CheckFailed(other.into()),
+        }
+    }
 }
 
 impl FenceError {
@@ -193,9 +230,9 @@ impl FenceError {
         Self::Storage { what: what.into(), source: source.into() }
     }
 
-    /// Returns whether the error is `Stale`. The caller must then stop, and acquire the lock again. It must also stop after
-    /// `NotHolding`, for which this returns false.
+    /// Returns whether the error is `Stale` or `HoldEnded`. The caller must then stop, and acquire the lock again. It must also
+    /// stop after `NotHolding`, for which this returns false.
     pub fn is_stale(&self) -> bool {
-        matches!(self, Self::Stale { .. })
+        matches!(self, Self::Stale { .. } | Self::HoldEnded { .. })
     }
 }

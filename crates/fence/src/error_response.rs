@@ -35,6 +35,7 @@ impl FenceError {
     pub fn response(&self) -> ErrorResponse {
         let (name, http, grpc, reason) = match self {
             Self::Stale { .. } => ("STALE", 412, FAILED_PRECONDITION, Reason::Undecided),
+            Self::HoldEnded { .. } => ("STALE", 412, FAILED_PRECONDITION, Reason::NotHolding),
             Self::NotHolding(_) => ("NOT_HOLDING", 412, FAILED_PRECONDITION, Reason::NotHolding),
             Self::NoSequencer => ("SEQUENCER_REQUIRED", 428, FAILED_PRECONDITION, Reason::NoSequencer),
             Self::Malformed(_) => ("MALFORMED", 400, INVALID_ARGUMENT, Reason::Malformed),
@@ -53,6 +54,7 @@ impl FenceError {
             | Self::MarksExist { .. }
             | Self::Damaged { .. }
             | Self::Unfit { .. }
+            | Self::CheckFailed(_)
             | Self::Poisoned => ("CANNOT_DECIDE", 500, INTERNAL, Reason::Undecided),
             Self::Storage { .. } => ("OUTCOME_UNKNOWN", 500, UNKNOWN, Reason::Undecided),
             Self::Effect(_) => ("WRITE_FAILED", 500, INTERNAL, Reason::Undecided),
@@ -69,10 +71,12 @@ impl FenceError {
         problem.insert("title".to_owned(), name.into());
         problem.insert("status".to_owned(), http.into());
         problem.insert("detail".to_owned(), self.public_message().into());
-        if let Self::Stale { lock, slot, presented, lowest_accepted } = self {
+        if let Self::Stale { lock, slot, presented, .. } | Self::HoldEnded { lock, slot, presented } = self {
             problem.insert("lock".to_owned(), lock.as_str().into());
             problem.insert("slot".to_owned(), slot.0.into());
             problem.insert("presented".to_owned(), json!(presented));
+        }
+        if let Self::Stale { lowest_accepted, .. } = self {
             problem.insert("lowest_accepted".to_owned(), json!(lowest_accepted));
         }
         Value::Object(problem)
@@ -81,6 +85,9 @@ impl FenceError {
     /// Returns the message for a caller, without internal details such as paths.
     pub(crate) fn public_message(&self) -> String {
         match self.response().name {
+            _ if matches!(self, Self::CheckFailed(_)) => {
+                "could not check the sequencer; retry the request later".to_owned()
+            }
             "CANNOT_DECIDE" => {
                 "the resource cannot check tokens at the moment; its admin has to repair it".to_owned()
             }

@@ -94,7 +94,7 @@ pub enum Floor {
 }
 
 /// A stale token that was rejected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Rejection<'a> {
     /// The lock.
     pub lock: &'a LockName,
@@ -108,6 +108,19 @@ pub struct Rejection<'a> {
     pub client: Option<&'a ClientName>,
     /// The sequencer, if the holder sent one.
     pub sequencer: Option<&'a str>,
+}
+
+/// Omits the sequencer, which is a bearer credential.
+impl fmt::Debug for Rejection<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Rejection")
+            .field("lock", self.lock)
+            .field("slot", &self.slot)
+            .field("presented", &self.presented)
+            .field("lowest_accepted", &self.lowest_accepted)
+            .field("client", &self.client)
+            .finish_non_exhaustive()
+    }
 }
 
 /// Protects one resource. `S` is the store with its data, see [`adapters`](crate::adapters).

@@ -112,5 +112,6 @@ pub use palisade_core::ids::{
 pub use palisade_core::mode::Mode;
 pub use palisade_core::rejections::{Reason, Refused, RejectedBy, Rejections, StaleHolder};
 pub use palisade_core::sequencer::{Sequencer, SequencerHeader};
+pub use palisade_core::sequencer_check::{CheckError, SequencerChecker};
 pub use palisade_core::signed_floor::FloorStatement;
 pub use palisade_core::token::Token;

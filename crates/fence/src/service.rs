@@ -6,6 +6,8 @@
 //!
 #![cfg_attr(not(doctest), doc = include_str!("service.md"))]
 
+mod rpc;
+
 use std::fmt;
 use std::future::Future;
 use std::marker::PhantomData;
@@ -14,7 +16,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use http::header::{CONTENT_TYPE, WWW_AUTHENTICATE};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode};
+use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode};
 use tower_layer::Layer;
 use tower_service::Service;
 
@@ -22,6 +24,7 @@ use crate::error::FenceError;
 use crate::stats::{Decision, FenceStats};
 use crate::verifier::{VerifiedSequencer, Verifier};
 
+pub use self::rpc::{RpcSequenced, RpcSequencerLayer};
 pub use crate::aliases::service::*;
 
 /// The HTTP header or gRPC metadata key that contains the sequencer.
@@ -53,7 +56,8 @@ impl<A: Default> Protocol<A> for Grpc {
     }
 }
 
-/// Verifies the sequencers of requests.
+/// Verifies the sequencers of requests: offline with [`http`](Self::http) and [`grpc`](Self::grpc), or by asking the cluster with
+/// [`http_rpc`](Self::http_rpc) and [`grpc_rpc`](Self::grpc_rpc).
 pub struct SequencerLayer<P> {
     verifier: Arc<Verifier>,
     unfenced_reads: bool,
@@ -113,25 +117,32 @@ impl<P> SequencerLayer<P> {
     }
 
     /// Verifies the sequencer of a request. Returns `None` if the request has none and may read without it.
-    fn verify(&self, method: &Method, headers: &HeaderMap) -> Result<Option<VerifiedSequencer>, FenceError> {
-        let mut texts = headers.get_all(SEQUENCER_HEADER).iter();
-        let Some(text) = texts.next() else {
-            let reads = [Method::GET, Method::HEAD, Method::OPTIONS].contains(method);
-            let needs_none = reads && self.unfenced_reads;
-            return if needs_none { Ok(None) } else { Err(FenceError::NoSequencer) };
-        };
-        // With two sequencers, it would be unclear which of them the request relies on.
-        if texts.next().is_some() {
-            return Err(FenceError::Malformed("the request has more than one".to_owned()));
-        }
-        let text =
-            text.to_str().map_err(|_| FenceError::Malformed("it contains invalid characters".to_owned()))?;
+    fn verify<B>(&self, request: &mut Request<B>) -> Result<Option<VerifiedSequencer>, FenceError> {
+        let Some(text) = sequencer_of(request, self.unfenced_reads)? else { return Ok(None) };
         let verified = self.verifier.verify(text);
         if let Err(FenceError::UnknownKey { kid }) = &verified {
             (self.on_unknown_key)(kid);
         }
         verified.map(Some)
     }
+}
+
+/// Returns the request's only sequencer, or `None` if it has none and may read without one. Also marks the header as sensitive,
+/// which hides it from the request's `Debug` output.
+fn sequencer_of<B>(request: &mut Request<B>, unfenced_reads: bool) -> Result<Option<&str>, FenceError> {
+    let reads = [Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method());
+    // With two sequencers, it would be unclear which of them the request relies on.
+    if request.headers().get_all(SEQUENCER_HEADER).iter().count() > 1 {
+        return Err(FenceError::Malformed("the request has more than one".to_owned()));
+    }
+    let Some(value) = request.headers_mut().get_mut(SEQUENCER_HEADER) else {
+        return if reads && unfenced_reads { Ok(None) } else { Err(FenceError::NoSequencer) };
+    };
+    if value.is_empty() {
+        return Err(FenceError::Malformed("it is empty".to_owned()));
+    }
+    value.set_sensitive(true);
+    value.to_str().map(Some).map_err(|_| FenceError::Malformed("it contains invalid characters".to_owned()))
 }
 
 impl<P> Clone for SequencerLayer<P> {
@@ -192,7 +203,7 @@ where
     }
 
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
-        match self.layer.verify(request.method(), request.headers()) {
+        match self.layer.verify(&mut request) {
             Ok(verified) => {
                 if let Some(verified) = verified {
                     request.extensions_mut().insert(verified);
@@ -271,8 +282,10 @@ fn grpc_metadata(error: &FenceError) -> Vec<(HeaderName, HeaderValue)> {
     if let Ok(message) = HeaderValue::from_str(&percent_encoded(&error.public_message())) {
         metadata.push((HeaderName::from_static("grpc-message"), message));
     }
-    if let FenceError::Stale { presented, lowest_accepted, .. } = error {
+    if let FenceError::Stale { presented, .. } | FenceError::HoldEnded { presented, .. } = error {
         metadata.push((HeaderName::from_static("palisade-presented"), presented.get().into()));
+    }
+    if let FenceError::Stale { lowest_accepted, .. } = error {
         metadata.push((HeaderName::from_static("palisade-lowest-accepted"), lowest_accepted.get().into()));
     }
     metadata

@@ -5,9 +5,9 @@
 //! the [`Fence`](crate::fence::Fence) compares it with the high-water mark, in one step with the write. Clocks aren't used.
 
 use std::collections::BTreeMap;
-use std::mem;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::{fmt, mem};
 
 use ed25519_dalek::{Signature, VerifyingKey};
 use palisade_core::held_lock::{HeldLock, NotHolding};
@@ -68,8 +68,7 @@ impl Verifier {
         let verified = Arc::new(CachedSequencer {
             issuer: self.issuer.clone(),
             text: text.to_owned(),
-            kid: compact.header.kid,
-            key,
+            signer: Some((compact.header.kid, key)),
             sequencer,
         });
         self.cache().insert(digest, Arc::clone(&verified));
@@ -147,14 +146,19 @@ impl SignedFloor {
     }
 }
 
-#[derive(Debug)]
 struct CachedSequencer {
     issuer: String,
     text: String,
-    /// The ID of the key that signed the sequencer.
-    kid: String,
-    key: VerifyingKey,
+    /// The key that signed the sequencer, and its ID. `None` if the cluster verified the signature.
+    signer: Option<(String, VerifyingKey)>,
     sequencer: Sequencer,
+}
+
+/// Omits the text, which is a bearer credential.
+impl fmt::Debug for CachedSequencer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.sequencer.fmt(f)
+    }
 }
 
 /// The sequencers that were verified recently, by their SHA-256 digest.
@@ -172,7 +176,9 @@ impl Cache {
     /// Returns `None` if the sequencer isn't cached, or if its key has been removed since.
     fn find(&mut self, digest: &[u8; 32], keys: &KeySet) -> Option<Arc<CachedSequencer>> {
         // Compare the keys as well, because a new key can have the ID of a removed one.
-        let is_valid = |cached: &Arc<CachedSequencer>| keys.get(&cached.kid) == Some(&cached.key);
+        let is_valid = |cached: &Arc<CachedSequencer>| {
+            cached.signer.as_ref().is_some_and(|(kid, key)| keys.get(kid) == Some(key))
+        };
         if let Some(cached) = self.new.get(digest) {
             return is_valid(cached).then(|| Arc::clone(cached));
         }
@@ -200,6 +206,17 @@ pub struct VerifiedSequencer {
 impl VerifiedSequencer {
     fn new(verified: Arc<CachedSequencer>) -> Self {
         Self { verified, lowest_accepted: Arc::default() }
+    }
+
+    /// Wraps a sequencer that the cluster has verified by RPC.
+    #[cfg(feature = "tower")]
+    pub(crate) fn confirmed(text: String, sequencer: Sequencer) -> Self {
+        Self::new(Arc::new(CachedSequencer {
+            issuer: issuer(sequencer.cluster),
+            text,
+            signer: None,
+            sequencer,
+        }))
     }
 
     /// Returns the signed JWT claims.

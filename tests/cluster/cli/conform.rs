@@ -122,8 +122,23 @@ async fn the_example_that_asks_the_cluster_passes() {
     let line = service.wait_for_line("listening on ").await;
     let mut command = tokio::process::Command::from(live.palisade());
     command.args(["conform", line.trim_start_matches("listening on "), "--lock", LOCK]);
-    let output = command.args(["--write", HTTP.write, "--claim", HTTP.claim]).output().await.unwrap();
+    let output = command
+        .args(["--write", HTTP.write, "--claim", HTTP.claim, "--read", HTTP.read])
+        .output()
+        .await
+        .unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_rpc_layer_passes_with_http_and_grpc() {
+    let live = Live::start(1).await;
+    let folder = tempfile::tempdir().unwrap();
+    let service = Service::start(&live, LOCK, &folder.path().join("orders"), &["--rpc"]).await;
+    for api in [&HTTP, &GRPC] {
+        let output = conform(&live, &service, api, &["--claim", api.claim, "--read", api.read]).await;
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+    }
 }
 
 async fn check_all_faults(api: &Api) {

@@ -5,6 +5,7 @@
 //! soon as its lease has expired, even before a newer holder has written.
 
 mod ahead;
+mod by_rpc;
 mod cut_off;
 mod expiry;
 mod keys;

@@ -11,14 +11,17 @@ use palisade_proto::v1::request::Op;
 use palisade_proto::v1::response::Result as ResponseBody;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
-use tokio::sync::{Notify, mpsc, oneshot};
-use tokio::time::timeout;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::time::{Instant, timeout_at};
 
-use super::{Command, SessionShared};
+use super::{Command, SessionShared, TimedCommand};
 use crate::config::Settings;
 use crate::error::CallError;
 use crate::pause::Pauses;
 use crate::state_file::StateFile;
+
+/// A check takes one permit per item, up to this number, so that even an oversized one can get its turn.
+const CHECK_PERMITS_MAX: usize = 256;
 
 /// The state file of `Client::replace_session`, and the session that this process last opened with it.
 #[derive(Debug)]
@@ -71,7 +74,12 @@ pub(crate) struct TimedResponse {
 
 /// Sends commands to the client's task. The task ends once the last handle is dropped.
 pub(crate) struct ClientHandle {
-    pub(crate) commands: mpsc::Sender<Command>,
+    pub(crate) commands: mpsc::Sender<TimedCommand>,
+    /// One permit for each sequencer that the task may have queued or in flight. Further checks wait here, where they don't
+    /// hold up releases and other commands.
+    pub(crate) check_room: Arc<Semaphore>,
+    /// False with a custom `Host`, because a real thread would make a simulation nondeterministic.
+    pub(crate) has_watchdog: bool,
     pub(crate) dropped: Arc<DropQueue>,
     /// Runs the tasks of this client.
     pub(crate) runtime: Handle,
@@ -92,18 +100,37 @@ impl ClientHandle {
     /// Sends a command to the task. Returns `Unavailable` if the queue was full for the whole request timeout. The command was
     /// not sent then.
     pub(crate) async fn send(&self, command: Command) -> Result<(), CallError> {
-        let command = match self.commands.try_send(command) {
+        self.send_by(self.deadline(), command).await
+    }
+
+    fn deadline(&self) -> Instant {
+        Instant::now() + self.settings.request_timeout
+    }
+
+    async fn send_by(&self, deadline: Instant, command: Command) -> Result<(), CallError> {
+        let command = match self.commands.try_send(TimedCommand { command, deadline }) {
             Ok(()) => return Ok(()),
             Err(mpsc::error::TrySendError::Closed(_)) => return Err(CallError::ClientClosed),
             Err(mpsc::error::TrySendError::Full(command)) => command,
         };
-        match timeout(self.settings.request_timeout, self.commands.send(command)).await {
+        match timeout_at(deadline, self.commands.send(command)).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) => Err(CallError::ClientClosed),
-            Err(_) => Err(CallError::Unavailable {
-                last: "too many requests are waiting in this client".to_owned(),
-            }),
+            Err(_) => Err(queue_is_full()),
         }
+    }
+
+    async fn reserve_checks(
+        &self,
+        items: usize,
+        deadline: Instant,
+    ) -> Result<OwnedSemaphorePermit, CallError> {
+        let permits = items.clamp(1, CHECK_PERMITS_MAX) as u32;
+        if let Ok(room) = self.check_room.clone().try_acquire_many_owned(permits) {
+            return Ok(room);
+        }
+        let room = timeout_at(deadline, self.check_room.clone().acquire_many_owned(permits)).await;
+        room.map_err(|_| queue_is_full())?.map_err(|_| CallError::ClientClosed)
     }
 
     /// Sends a request that the task can repeat unchanged: a read, an admin's request, or a request about a held lock.
@@ -112,8 +139,13 @@ impl ClientHandle {
         session: Option<Arc<SessionShared>>,
         message: Op,
     ) -> Result<TimedResponse, CallError> {
+        let deadline = self.deadline();
+        let room = match &message {
+            Op::Check(check) => Some(self.reserve_checks(check.items.len(), deadline).await?),
+            _ => None,
+        };
         let (reply, response) = oneshot::channel();
-        self.send(Command::Call { session, message, reply }).await?;
+        self.send_by(deadline, Command::Call { session, message, room, reply }).await?;
         response.await.unwrap_or(Err(CallError::ClientClosed))
     }
 
@@ -122,4 +154,8 @@ impl ClientHandle {
     pub(crate) fn clean_up(&self, dropped: Dropped) {
         self.dropped.push(dropped);
     }
+}
+
+fn queue_is_full() -> CallError {
+    CallError::Unavailable { last: "too many requests are waiting in this client".to_owned() }
 }

@@ -3,6 +3,7 @@
 //! One acquire request can be granted several locks or slots, its *parts*. Each has a `HeldPart`, and they all share one
 //! `HeldAcquisition`.
 
+use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -66,7 +67,6 @@ impl HeldAcquisition {
 }
 
 /// One held slot. Each one has its own guard.
-#[derive(Debug)]
 pub(crate) struct HeldPart {
     pub(crate) acquisition: Arc<HeldAcquisition>,
     /// The index of this part in the grant.
@@ -89,6 +89,20 @@ pub(crate) struct HeldPart {
     lost: OnceLock<LostReason>,
     /// Notified when `contended` or `lost` is set.
     pub(crate) changed: Notify,
+}
+
+/// Omits the sequencer, which is a bearer credential.
+impl fmt::Debug for HeldPart {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("HeldPart")
+            .field("acquisition", &self.acquisition)
+            .field("lock", &self.lock)
+            .field("slot", &self.slot)
+            .field("mode", &self.mode)
+            .field("token", &self.token)
+            .field("lost", &self.lost.get())
+            .finish_non_exhaustive()
+    }
 }
 
 impl HeldPart {
@@ -204,6 +218,7 @@ impl HeldPart {
 
     /// Calls `find` after each change until it returns a value.
     pub(crate) async fn until<T>(&self, mut find: impl FnMut(&Self) -> Option<T>) -> T {
+        let mut states = self.acquisition.session.watched_states();
         loop {
             // Register for the notification before the check. Otherwise a change between the check and the wait would
             // be missed.
@@ -213,7 +228,11 @@ impl HeldPart {
             if let Some(value) = find(self) {
                 return value;
             }
-            changed.await;
+            tokio::select! {
+                biased;
+                () = changed => {}
+                Ok(()) = states.changed() => {}
+            }
         }
     }
 }

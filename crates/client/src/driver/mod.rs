@@ -12,12 +12,13 @@
 //! - [`binding`] resumes the sessions on a new stream or with a new leader. If the connected node doesn't respond,
 //!   [`leader_probe`] asks another node for the leader. [`standby`] keeps that stream open for the next failover.
 //! - [`timers`] sends keepalives and handles timeouts. [`denial`] fails waiting calls if no node accepts this client.
-//! - [`ending`] tells all callers and guards when the task ends.
+//! - [`ending`] tells all callers and guards when the task ends, and [`watchdog`] reports ended leases while it can't run.
 //!
 //! Leases and the detection of process pauses use `Moment`, whose clock also runs while the machine is suspended. Timeouts and
 //! the waits between connection attempts use tokio's `Instant`.
 
 mod binding;
+mod command;
 mod denial;
 mod ending;
 mod granted_parts;
@@ -36,12 +37,12 @@ mod responses;
 mod session_state;
 mod standby;
 mod timers;
+mod watchdog;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use palisade_core::ids::AcquisitionId;
 use palisade_host::{Host, Moment};
 use palisade_proto::v1;
 use tokio::sync::{mpsc, oneshot};
@@ -49,18 +50,16 @@ use tokio::time::{Instant, sleep};
 
 use crate::config::Settings;
 use crate::connector::Denials;
-use crate::error::{AcquireError, CallError, OpenError};
 use crate::pause::Pauses;
-use crate::spec::AcquireSpec;
 
 use self::leader_probe::LeaderProbe;
 use self::link::{Link, LinkEvent, Route};
 use self::process_health::ProcessHealth;
 use self::record::{Opening, SessionRecord};
-use self::releases::ReleaseReply;
 use self::request_queue::RequestQueue;
 use self::standby::Standby;
 
+pub(crate) use self::command::{Command, GrantSender, TimedCommand};
 pub(crate) use self::handle::{ClientHandle, DropQueue, Dropped, FileSession, TimedResponse};
 pub(crate) use self::held::HeldPart;
 pub use self::session_state::SessionState;
@@ -70,47 +69,6 @@ pub(crate) use self::session_state::{SessionHandle, SessionShared};
 const BATCH_MAX: usize = 512;
 /// How often the task checks leases and timeouts.
 const TICK: Duration = Duration::from_millis(100);
-
-/// Receives the parts of a grant, in the order of the request. There is at least one.
-pub(crate) type GrantSender = oneshot::Sender<Result<Vec<Arc<HeldPart>>, AcquireError>>;
-
-/// Commands from sessions and guards to the task.
-pub(crate) enum Command {
-    Open {
-        client: Arc<ClientHandle>,
-        key: String,
-        reply: oneshot::Sender<Result<Arc<SessionHandle>, OpenError>>,
-    },
-    Acquire {
-        session: Arc<SessionHandle>,
-        spec: AcquireSpec,
-        reply: GrantSender,
-    },
-    /// Releases one part of an acquisition, or all held parts if `part_index` is `None`.
-    Release {
-        acquisition: AcquisitionId,
-        session: Arc<SessionShared>,
-        part_index: Option<usize>,
-        reply: ReleaseReply,
-    },
-    Close {
-        session: Arc<SessionShared>,
-        reply: oneshot::Sender<Result<(), CallError>>,
-    },
-    Renew {
-        session: Arc<SessionShared>,
-        reply: oneshot::Sender<Result<(), CallError>>,
-    },
-    /// Sends a request that can be repeated unchanged. `session` is `None` if it needs no session.
-    Call {
-        session: Option<Arc<SessionShared>>,
-        message: v1::request::Op,
-        reply: oneshot::Sender<Result<TimedResponse, CallError>>,
-    },
-    Shutdown {
-        reply: oneshot::Sender<()>,
-    },
-}
 
 /// A keepalive that has no response yet.
 struct Renewal {
@@ -229,7 +187,7 @@ impl Driver {
     }
 
     /// Runs until the client is closed, or until all its handles are dropped.
-    pub(crate) async fn run(mut self, mut commands: mpsc::Receiver<Command>) {
+    pub(crate) async fn run(mut self, mut commands: mpsc::Receiver<TimedCommand>) {
         let dropped = self.dropped.clone();
         let mut batch = Vec::with_capacity(BATCH_MAX);
         let mut link = self.connect();
@@ -285,13 +243,12 @@ impl Driver {
 
     /// Handles a batch of commands. An empty batch means that all handles of the client were dropped. Then the task
     /// ends once all sessions are closed, or after the request timeout.
-    fn handle_commands(&mut self, batch: &mut Vec<Command>) {
-        let now = Instant::now();
+    fn handle_commands(&mut self, batch: &mut Vec<TimedCommand>) {
         if batch.is_empty() {
-            self.end_by(now + self.settings.request_timeout);
+            self.end_by(Instant::now() + self.settings.request_timeout);
         }
-        for command in batch.drain(..) {
-            self.handle_command(command, now);
+        for TimedCommand { command, deadline } in batch.drain(..) {
+            self.handle_command(command, deadline);
         }
     }
 

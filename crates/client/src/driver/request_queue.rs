@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use palisade_host::Moment;
 use palisade_proto::{SecondCopy, v1};
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
 
 use super::{SessionShared, TimedResponse};
@@ -81,9 +81,15 @@ pub(super) struct CallOp {
     pub(super) reply: Option<oneshot::Sender<Result<TimedResponse, CallError>>>,
     /// When the caller stops waiting.
     pub(super) deadline: Instant,
+    /// A check keeps its share of `ClientHandle::check_room` for as long as the task has it, even if its caller is gone.
+    pub(super) _room: Option<OwnedSemaphorePermit>,
 }
 
 impl Op {
+    fn is_check(&self) -> bool {
+        matches!(self, Self::Call(call) if matches!(call.message, v1::request::Op::Check(_)))
+    }
+
     /// Reports an unknown outcome if the request was sent. `ClientClosed` would tell the caller that it had no effect.
     pub(super) fn give_up_if_sent(&mut self) {
         if let Self::Call(call) = self
@@ -137,6 +143,11 @@ pub(super) struct InFlight {
 
 pub(super) struct RequestQueue {
     unsent: VecDeque<Op>,
+    /// Checks have their own queue, so that a flood of them doesn't delay the requests for this client's locks.
+    unsent_checks: VecDeque<Op>,
+    /// The two queues take turns, so neither can starve the other.
+    is_turn_of_checks: bool,
+    checks_in_flight: usize,
     /// By tag.
     in_flight: BTreeMap<u64, InFlight>,
     /// Requests that are repeated after a pause.
@@ -159,6 +170,9 @@ impl RequestQueue {
     pub(super) fn new(seed: u64) -> Self {
         Self {
             unsent: VecDeque::new(),
+            unsent_checks: VecDeque::new(),
+            is_turn_of_checks: false,
+            checks_in_flight: 0,
             in_flight: BTreeMap::new(),
             paused: Vec::new(),
             paused_until: None,
@@ -179,7 +193,16 @@ impl RequestQueue {
     }
 
     pub(super) fn can_send(&self) -> bool {
-        !self.unsent.is_empty() && self.in_flight.len() < self.window
+        self.in_flight.len() < self.window && (!self.unsent.is_empty() || self.has_sendable_check())
+    }
+
+    /// Checks leave a quarter of the window to other requests.
+    fn has_sendable_check(&self) -> bool {
+        !self.unsent_checks.is_empty() && self.checks_in_flight < self.window - self.window / 4
+    }
+
+    fn queue_for(&mut self, op: &Op) -> &mut VecDeque<Op> {
+        if op.is_check() { &mut self.unsent_checks } else { &mut self.unsent }
     }
 
     pub(super) fn set_window(&mut self, window: u32) {
@@ -192,7 +215,7 @@ impl RequestQueue {
     }
 
     pub(super) fn push(&mut self, op: Op) {
-        self.unsent.push_back(op);
+        self.queue_for(&op).push_back(op);
     }
 
     /// Queues an `Op::Bind` before all other requests, because the requests of its session need it.
@@ -202,7 +225,12 @@ impl RequestQueue {
 
     /// Removes and returns the next request. `None` if there is none, or if the node accepts no more now.
     pub(super) fn next(&mut self) -> Option<Op> {
-        if self.in_flight.len() >= self.window { None } else { self.unsent.pop_front() }
+        if !self.can_send() {
+            return None;
+        }
+        let takes_check = self.has_sendable_check() && (self.is_turn_of_checks || self.unsent.is_empty());
+        self.is_turn_of_checks = !takes_check && self.has_sendable_check();
+        if takes_check { self.unsent_checks.pop_front() } else { self.unsent.pop_front() }
     }
 
     /// Records that a copy of the request is sent now, and returns the tag of this copy.
@@ -212,6 +240,7 @@ impl RequestQueue {
         }
         let tag = self.next_tag;
         self.next_tag += 1;
+        self.checks_in_flight += usize::from(op.is_check());
         self.in_flight.insert(tag, InFlight { op, sent });
         tag
     }
@@ -219,7 +248,9 @@ impl RequestQueue {
     /// Removes and returns the copy with this tag. `None` if it is no longer in flight, because the request was queued again
     /// after a leader change.
     pub(super) fn take_in_flight(&mut self, tag: u64) -> Option<InFlight> {
-        self.in_flight.remove(&tag)
+        let copy = self.in_flight.remove(&tag)?;
+        self.checks_in_flight -= usize::from(copy.op.is_check());
+        Some(copy)
     }
 
     /// Repeats a request after a pause. There is only one pause at a time: if it is already running, the request is repeated at
@@ -246,8 +277,14 @@ impl RequestQueue {
     /// Queues the paused requests again if their pause has ended.
     pub(super) fn resume_paused(&mut self, now: Instant) {
         if self.paused_until.is_some_and(|until| until <= now) {
-            self.paused_until = None;
-            self.unsent.extend(self.paused.drain(..));
+            self.end_pause();
+        }
+    }
+
+    fn end_pause(&mut self) {
+        self.paused_until = None;
+        for op in std::mem::take(&mut self.paused) {
+            self.push(op);
         }
     }
 
@@ -261,12 +298,12 @@ impl RequestQueue {
     /// old stream or leader. A sent request that `overwrites` fails instead.
     pub(super) fn requeue_unanswered(&mut self) {
         let in_flight = std::mem::take(&mut self.in_flight);
-        self.unsent.extend(self.paused.drain(..));
-        self.paused_until = None;
+        self.checks_in_flight = 0;
+        self.end_pause();
         for copy in in_flight.into_values().rev() {
             match copy.op {
                 Op::Call(mut call) if call.overwrites() => call.give_up(MAYBE_CHANGED),
-                op => self.unsent.push_front(op),
+                op => self.queue_for(&op).push_front(op),
             }
         }
         self.unsent.retain(|op| !matches!(op, Op::Bind { .. }));
@@ -275,7 +312,7 @@ impl RequestQueue {
     /// Returns an error to the caller of each unsent `Op::Call`. Call this only without a stream, when no request is in flight
     /// or paused.
     pub(super) fn fail_calls(&mut self, error: &CallError) {
-        for op in &mut self.unsent {
+        for op in self.unsent.iter_mut().chain(&mut self.unsent_checks) {
             if let Op::Call(call) = op
                 && let Some(reply) = call.reply.take()
             {
@@ -287,7 +324,8 @@ impl RequestQueue {
     /// Call this when the client ends.
     pub(super) fn give_up_sent_calls(&mut self) {
         let in_flight = self.in_flight.values_mut().map(|copy| &mut copy.op);
-        in_flight.chain(&mut self.unsent).chain(&mut self.paused).for_each(Op::give_up_if_sent);
+        let unsent = self.unsent.iter_mut().chain(&mut self.unsent_checks);
+        in_flight.chain(unsent).chain(&mut self.paused).for_each(Op::give_up_if_sent);
     }
 
     /// Returns `Unavailable` to callers whose deadline has passed, and removes requests that are no longer needed.
@@ -299,6 +337,7 @@ impl RequestQueue {
         is_still_known: impl Fn(&Op) -> bool,
     ) {
         self.unsent.retain_mut(|op| op.is_wanted(now, last_error) && is_still_known(op));
+        self.unsent_checks.retain_mut(|op| op.is_wanted(now, last_error));
         self.paused.retain_mut(|op| op.is_wanted(now, last_error) && is_still_known(op));
         // Requests in flight stay until their response arrives, because they count toward the node's limit (`window`).
         // `is_wanted` is called here only to return `Unavailable` to callers whose deadline has passed.

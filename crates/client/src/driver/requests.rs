@@ -36,8 +36,7 @@ enum Prepared {
 }
 
 impl Driver {
-    pub(super) fn handle_command(&mut self, command: Command, now: Instant) {
-        let deadline = now + self.settings.request_timeout;
+    pub(super) fn handle_command(&mut self, command: Command, deadline: Instant) {
         match command {
             Command::Open { client, key, reply } => {
                 self.open(Opening { key, first_sent: None, client, reply, deadline });
@@ -69,8 +68,9 @@ impl Driver {
                     let _ = reply.send(Err(CallError::SessionLost(lost_reason(&session))));
                 }
             },
-            Command::Call { session, message, reply } => {
-                let call = CallOp { session, message, first_sent: None, reply: Some(reply), deadline };
+            Command::Call { session, message, room, reply } => {
+                let call =
+                    CallOp { session, message, first_sent: None, reply: Some(reply), deadline, _room: room };
                 self.queue.push(Op::Call(Box::new(call)));
             }
             Command::Shutdown { reply } => {

@@ -12,7 +12,7 @@ use palisade_core::reply::EndReason;
 use palisade_host::{Moment, SharedClock};
 use tokio::sync::watch;
 
-use super::{ClientHandle, Dropped};
+use super::{ClientHandle, Dropped, watchdog};
 use crate::deadline::remaining_until;
 use crate::error::LostReason;
 
@@ -42,6 +42,7 @@ pub(crate) struct SessionShared {
     /// When such a session is lost at the latest, because its lock has a maximum hold time. `u64::MAX` means never.
     hold_end: AtomicU64,
     states: watch::Sender<SessionState>,
+    is_watched: AtomicBool,
 }
 
 impl SessionShared {
@@ -54,6 +55,7 @@ impl SessionShared {
             ends_with_lease: AtomicBool::new(false),
             hold_end: AtomicU64::new(u64::MAX),
             states,
+            is_watched: AtomicBool::new(false),
         }
     }
 
@@ -115,6 +117,23 @@ impl SessionShared {
         matches!(self.reported(), SessionState::Lost(reason) if reason.is_local_deadline())
     }
 
+    /// Returns whether the local lease or the maximum hold time has ended.
+    pub(super) fn is_past_a_deadline(&self) -> bool {
+        self.now().as_nanos() >= self.deadline().as_nanos().min(self.hold_end.load(Ordering::SeqCst))
+    }
+
+    /// Reads the deadline while the state is locked. So a concurrent renewal either prevents the change or sees it.
+    pub(super) fn suspend_if_lease_ended(&self) {
+        self.states.send_if_modified(|current| {
+            let is_live = matches!(current, SessionState::Active | SessionState::Reconnected);
+            let changes = is_live && self.deadline() <= self.now();
+            if changes {
+                *current = SessionState::Suspended;
+            }
+            changes
+        });
+    }
+
     /// Changes the state, unless the session is lost.
     pub(crate) fn report(&self, state: SessionState) {
         self.states.send_if_modified(|current| {
@@ -162,6 +181,16 @@ impl SessionShared {
 pub(crate) struct SessionHandle {
     pub(crate) shared: Arc<SessionShared>,
     pub(crate) client: Arc<ClientHandle>,
+}
+
+impl SessionHandle {
+    /// Returns a channel that reports the end of the lease even while the client's runtime isn't running.
+    pub(crate) fn watched_states(&self) -> watch::Receiver<SessionState> {
+        if self.client.has_watchdog && !self.shared.is_watched.swap(true, Ordering::Relaxed) {
+            watchdog::watch(&self.shared);
+        }
+        self.shared.states()
+    }
 }
 
 impl Drop for SessionHandle {

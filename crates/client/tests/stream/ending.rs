@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use palisade_client::{ClientConfig, Effect, LockGuard, LostReason};
+use palisade_client::{Client, ClientConfig, Effect, LockGuard, LostReason, SessionState};
 use palisade_proto::v1;
 use palisade_proto::v1::response::Result as ResponseBody;
 
@@ -111,4 +111,31 @@ async fn a_refused_cancel_lets_first_incomplete_advance() {
     assert_eq!(cancel(&setup.stream.next_request().await), 1);
     let _next = tokio::spawn(setup.session.lock(orders()).acquire());
     assert_eq!(acquire(&setup.stream.next_request().await).first_incomplete, 2);
+}
+
+#[test]
+fn holders_wake_up_while_the_client_runtime_is_idle() {
+    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let idle = runtime();
+    let (_node, _stream, own, in_session) = idle.block_on(async {
+        let mut node = Node::start().await;
+        let client = Client::new(ClientConfig::new([node.address.clone()])).expect("a client");
+        let mut stream = node.accept_as_leader().await;
+        let (session, ()) = tokio::join!(client.open_session(), stream.open(7));
+        let in_session = tokio::spawn(session.expect("a session").lock(orders()).acquire());
+        let request = stream.next_request().await;
+        stream.grant(&request, 40).await;
+        let own = tokio::spawn(client.lock("orders").acquire());
+        stream.open(8).await;
+        let request = stream.next_request().await;
+        stream.grant(&request, 41).await;
+        (node, stream, finished(own).await.expect("a grant"), finished(in_session).await.expect("a grant"))
+    });
+    runtime().block_on(async {
+        // Separate tasks, because the wake-up from a timeout would make the futures look at the clock.
+        let lost = tokio::spawn(own.lost());
+        let suspended = tokio::spawn(in_session.suspended());
+        assert_eq!(finished(lost).await, LostReason::LeaseEnded);
+        assert_eq!(finished(suspended).await, SessionState::Suspended);
+    });
 }

@@ -3,6 +3,7 @@
 
 mod admin;
 mod cases;
+mod checks;
 mod deadlines;
 mod elections;
 mod ending;

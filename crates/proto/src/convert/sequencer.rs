@@ -3,6 +3,8 @@
 //! The resource passes on what the client presented: a sequencer (the signed proof of a grant), or the unsigned details
 //! of a grant. The server verifies the signatures. This module only checks the form of the request.
 
+use std::fmt;
+
 use palisade_core::ids::{LockName, LogIndex, Slot};
 use palisade_core::sequencer::Sequencer;
 use palisade_core::sequencer_text::TEXT_BYTES_MAX;
@@ -21,7 +23,7 @@ pub struct Check {
 }
 
 /// A client's statement that it holds a lock. This is unrelated to a claim that raises a high-water mark.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub enum Claim {
     /// A sequencer that hasn't been verified yet.
     Sequencer(String),
@@ -35,6 +37,20 @@ pub enum Claim {
         /// a shared lock later.
         grant_index: u64,
     },
+}
+
+/// Omits the sequencer, which is a bearer credential.
+impl fmt::Debug for Claim {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Sequencer(_) => f.debug_tuple("Sequencer").finish_non_exhaustive(),
+            Self::Plain { presented, grant_index } => f
+                .debug_struct("Plain")
+                .field("presented", presented)
+                .field("grant_index", grant_index)
+                .finish(),
+        }
+    }
 }
 
 /// Converts a request, which must have between 1 and `max` items.

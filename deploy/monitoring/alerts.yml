@@ -32,6 +32,14 @@ groups:
           summary: A resource rejected a write from a holder that had lost its lock.
           description: Run `palisade incidents --since 1h` to find the holder. Check what else it has written to.
 
+      # A node can't tell a resource from an operator who runs `palisade check`, so the first five stale results raise nothing.
+      - alert: PalisadeStaleSequencersChecked
+        expr: sum by (job) (increase(palisade_sequencer_checks_total{result=~"superseded|ended"}[10m])) >= 6
+        labels: {severity: warning}
+        annotations:
+          summary: A resource that verifies sequencers by RPC keeps getting requests from holders that have lost their locks.
+          description: Run `palisade incidents --since 1h` to find the holder. Check what else it has written to.
+
       # A rejection storm is a stale holder that keeps repeating its rejected write. A new leader needs some seconds to detect
       # the storm again. Without `max_over_time`, the alert would end meanwhile.
       - alert: PalisadeStaleHolderContinues

@@ -95,6 +95,19 @@ def frozen_holder_expires_and_writes(cluster, monitor):
     assert "careless" in cluster.run("incidents", "--since", "1h"), "`palisade incidents` doesn't name the holder"
 
 
+def resource_checks_a_stale_holder(cluster, monitor):
+    sequencer = cluster.run("lock", "-q", "checked", "--", "printenv", "PALISADE_SEQUENCER").strip()
+    by_hand = subprocess.run([PROGRAM, "check", sequencer], env=cluster.environment, capture_output=True, text=True)
+    assert by_hand.stdout.startswith("ENDED"), by_hand
+    scraped = f"min(timestamp(instance:palisade_holder_long_pauses:total)) > {time.time() + 4}"
+    wait_until(lambda: monitor.query(scraped), "the rules have run again")
+    monitor.assert_never_raised("PalisadeStaleSequencersChecked")
+    with monitor.expect("PalisadeStaleSequencersChecked"):
+        for _ in range(20):
+            cluster.call("check_sequencer", sequencer=sequencer, lock="checked")
+    monitor.assert_never_raised("PalisadeWritesRejected")
+
+
 def holders_pause(cluster, monitor):
     """Pauses holders for 4 s. Their TTLs are 8 s and 6 s, and a pause of more than a quarter of the TTL raises the alert."""
     def pause():
@@ -261,6 +274,7 @@ def main():
             # first event of a series that only appears with this event.
             files.named_metrics_and_label_values_exist(monitor)
             normal_work_raises_nothing(cluster, monitor)
+            resource_checks_a_stale_holder(cluster, monitor)
             frozen_holder_expires_and_writes(cluster, monitor)
             holders_pause(cluster, monitor)
             clients_make_mistakes(cluster, monitor)

@@ -45,6 +45,17 @@ tests:
       - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeWritesRejected"}', value: 1}]}
       - {eval_time: 15m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeInvalidSequencers"}', value: 1}]}
 
+  - name: five stale checks fire no alert, but more do, on whichever nodes
+    interval: 1m
+    input_series:
+      - {series: 'palisade_sequencer_checks_total{job="palisade", instance="n1", result="current"}', values: 0+9000x30}
+      - {series: 'palisade_sequencer_checks_total{job="palisade", instance="n1", result="ended"}', values: 7+0x11 12+0x18}
+      - {series: 'palisade_sequencer_checks_total{job="palisade", instance="n2", result="superseded"}', values: 0+0x14 1+0x15}
+    promql_expr_test:
+      - {eval_time: 14m, expr: *firing, exp_samples: []}
+      - {eval_time: 15m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeStaleSequencersChecked"}', value: 1}]}
+      - {eval_time: 26m, expr: *firing, exp_samples: []}
+
   - name: a sequencer with an unknown key fires an alert
     interval: 1m
     input_series:

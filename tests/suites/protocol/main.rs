@@ -1,7 +1,8 @@
 //! Checks that clients in other languages can use the protocol: `protoc` and buf accept the `.proto` files, and a node describes
 //! its service through gRPC reflection.
 //!
-//! Needs: protoc, python3 with venv, and PyPI. The `protoc` of the distribution serves as an old version (3.21 in Debian 12).
+//! Needs: protoc, protoc-gen-go, python3 with venv, and PyPI.
+//! The `protoc` of the distribution serves as an old version (3.21 in Debian 12).
 //! A current `protoc`, buf and the reflection client come from `tests/support/requirements.txt`.
 #![allow(clippy::unwrap_used, reason = "a failed test may panic")]
 
@@ -31,24 +32,29 @@ fn run_ok(command: &mut Command) -> String {
 }
 
 /// Compiles the files of the client API. Fails if there is an error or a warning.
-fn compile(protoc: &mut Command) {
+fn compile(protoc: &mut Command, output_option: &str) {
     let folder = tempfile::tempdir().unwrap();
     let files =
         std::fs::read_dir(format!("{PROTOS}/palisade/v1")).unwrap().map(|entry| entry.unwrap().path());
     let printed = run_ok(
-        protoc.arg("-I").arg(PROTOS).arg("--python_out").arg(folder.path()).args(files.collect::<Vec<_>>()),
+        protoc.arg("-I").arg(PROTOS).arg(output_option).arg(folder.path()).args(files.collect::<Vec<_>>()),
     );
     assert_eq!(printed, "");
 }
 
 #[test]
 fn old_protoc_compiles_the_client_api() {
-    compile(&mut Command::new("protoc"));
+    compile(&mut Command::new("protoc"), "--python_out");
+}
+
+#[test]
+fn protoc_generates_go_code_without_extra_options() {
+    compile(&mut Command::new("protoc"), "--go_out");
 }
 
 #[test]
 fn current_protoc_compiles_the_client_api() {
-    compile(with_python("python").args(["-m", "grpc_tools.protoc"]));
+    compile(with_python("python").args(["-m", "grpc_tools.protoc"]), "--python_out");
 }
 
 #[test]

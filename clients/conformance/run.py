@@ -16,6 +16,7 @@ sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/support"))
 import locking  # noqa: F401
 import failures  # noqa: F401
 import checks  # noqa: F401
+import concurrent_checks  # noqa: F401
 import security  # noqa: F401
 import inputs  # noqa: F401
 import proxies  # noqa: F401

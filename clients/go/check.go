@@ -2,7 +2,15 @@
 
 package palisade
 
-import "context"
+import (
+	"context"
+	"math"
+	"strings"
+	"unicode"
+)
+
+// The nodes refuse longer texts.
+const lockBytesMax, sequencerBytesMax = 512, 4096
 
 // An Expectation is a further condition that a sequencer must meet in [Client.Check].
 type Expectation func(request map[string]any)
@@ -43,10 +51,19 @@ func (r CheckResult) IsCurrent() bool { return r.State == "current" }
 
 // Check asks the cluster whether the sender of a sequencer still holds the lock. An invalid sequencer is a result, and no error.
 // The holder can lose the lock right after the call, so still compare the token in one step with your write.
+//
+// Concurrent checks share requests. A check fails after 15 s or when ctx ends, including the time that it spends queued.
 func (c *Client) Check(ctx context.Context, sequencer, lock string, expectations ...Expectation) (CheckResult, error) {
 	request := map[string]any{"sequencer": sequencer, "lock": lock}
 	for _, expectation := range expectations {
 		expectation(request)
+	}
+	if isBatchable(request) {
+		// Nodes before 0.2.0 would ignore the expectations in a batch. They refuse this field, which accepts every slot.
+		if request["capacity"] == nil {
+			request["capacity"] = math.MaxInt32
+		}
+		return c.checks.check(ctx, toJSON(request))
 	}
 	reply, err := c.callLimited(ctx, "check_sequencer", request)
 	if err != nil {
@@ -56,4 +73,53 @@ func (c *Client) Check(ctx context.Context, sequencer, lock string, expectations
 		return CheckResult{}, unreachable("the response has no result of the check")
 	}
 	return *reply.Result, nil
+}
+
+// isBatchable reports whether a request is valid and means the same in a batch. There, one invalid item would fail all the
+// others, and an empty lock name or a token of 0 would match any hold.
+func isBatchable(request map[string]any) bool {
+	for field, value := range request {
+		if !isBatchableField(field, value) {
+			return false
+		}
+	}
+	// A token without a sequencer would be checked as an unsigned grant.
+	sequencer, _ := request["sequencer"].(string)
+	return sequencer != "" || request["token"] == nil
+}
+
+func isBatchableField(field string, value any) bool {
+	text, isText := value.(string)
+	number, isNumber := value.(int)
+	switch field {
+	case "sequencer":
+		return isText && len(text) <= sequencerBytesMax && isVisible(text)
+	case "lock":
+		return text != "" && len(text) <= lockBytesMax && isVisible(text)
+	case "mode":
+		return text == "exclusive" || text == "shared"
+	case "slot":
+		return isNumber && 0 <= number && number <= math.MaxInt32
+	case "capacity":
+		return 1 <= number && number <= math.MaxInt32
+	case "token":
+		token, _ := value.(int64)
+		return token >= 1
+	}
+	return false
+}
+
+// isVisible reports whether a text is valid UTF-8 without control characters or invisible ones.
+func isVisible(text string) bool {
+	for index := 0; index < len(text); index++ {
+		if text[index] < ' ' || text[index] > '~' {
+			return strings.IndexFunc(text, isHidden) < 0
+		}
+	}
+	return true
+}
+
+func isHidden(r rune) bool {
+	isIgnorable := unicode.In(r, unicode.Other_Default_Ignorable_Code_Point, unicode.Variation_Selector)
+	return isIgnorable || r == unicode.ReplacementChar || !unicode.IsGraphic(r)
 }

@@ -54,6 +54,7 @@ type Client struct {
 	ttl     time.Duration
 	name    string
 	reads   chan struct{}
+	checks  *checkQueue
 	// endpoints are those at the start. They show whether two clients have the same cluster.
 	endpoints []string
 
@@ -78,9 +79,10 @@ func Connect(config Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
+	cluster := newCluster(settings)
 	return &Client{
-		cluster: newCluster(settings), ttl: config.TTL, name: config.ClientName, reads: make(chan struct{}, readsMax),
-		endpoints: settings.endpoints,
+		cluster: cluster, ttl: config.TTL, name: config.ClientName, reads: make(chan struct{}, readsMax),
+		checks: newCheckQueue(cluster, config.TTL), endpoints: settings.endpoints,
 	}, nil
 }
 

@@ -41,6 +41,7 @@ type response struct {
 	Addresses *addresses
 	Lock      *lockState
 	Result    *CheckResult
+	Results   []CheckResult
 	Revision  *int64
 	ClusterID string `json:"cluster_id"`
 	// sent is when the client sent the request. The lease counts from then.
@@ -90,7 +91,8 @@ func (r *response) markReleases() {
 }
 
 func (r *response) isFromNode() bool {
-	return r.Granted != nil || r.Lock != nil || r.Revision != nil || r.ClusterID != "" || r.Result != nil && r.Result.Message != ""
+	hasChecked := r.Result != nil && r.Result.Message != "" || len(r.Results) > 0 && r.Results[0].Message != ""
+	return r.Granted != nil || r.Lock != nil || r.Revision != nil || r.ClusterID != "" || hasChecked
 }
 
 func (r *response) lease() lease {

@@ -6,11 +6,14 @@ The program reads calls as JSON lines from stdin, and prints the answers. docs/i
 import asyncio
 import contextlib
 import dataclasses
+import itertools
 import json
 import os
 import sys
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import palisade_locks
 from palisade_locks import LockLost, LockTimeout, PalisadeError
@@ -134,9 +137,32 @@ class Actor:
         return {"holder": holder and dataclasses.asdict(holder)}
 
     async def check_sequencer(self, call):
-        request = call["request"]
+        request = call["request"] | options_of(call)
+        self.waiting[call["id"]] = asyncio.current_task()
         result = await (self.client.check(**request) if IS_ASYNC else asyncio.to_thread(self.client.check, **request))
         return {"current": bool(result), "state": result.state, "token": result.token, "slot": result.slot}
+
+    async def flood(self, call):
+        holds = itertools.cycle([line.split()[::-1] for line in Path(call["file"]).read_text().splitlines()])
+        results, start = [], threading.Event()
+
+        def work():
+            start.wait()
+            while time.monotonic() < end:
+                results.append(bool(self.client.check(*next(holds))))
+
+        async def work_async():
+            while time.monotonic() < end:
+                results.append(bool(await self.client.check(*next(holds))))
+
+        workers = [work_async() if IS_ASYNC else loop.run_in_executor(None, work) for _ in range(call["workers"])]
+        began = time.monotonic()
+        end = began + call["duration_ms"] / 1000
+        start.set()
+        await asyncio.gather(*workers)
+        if not all(results):
+            raise JobFailed
+        return {"checks": len(results), "elapsed_ms": round((time.monotonic() - began) * 1000)}
 
     async def sequencer(self, call):
         return {"sequencer": self.holds[call["lock"]][0].sequencer}
@@ -152,6 +178,7 @@ def print_line(**answer):
 
 
 loop, actor = asyncio.new_event_loop(), Actor()
+loop.set_default_executor(ThreadPoolExecutor(2000))
 threading.Thread(target=loop.run_forever, daemon=True).start()
 for line in sys.stdin:
     loop.call_soon_threadsafe(actor.start, json.loads(line))

@@ -3,8 +3,9 @@
 
 use std::collections::HashMap;
 use std::fmt::Display;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use palisade_client::{
     AcquireBuilder, AcquireError, CallError, CheckResult, Client, ClientConfig, ConfigError, EndReason,
@@ -41,6 +42,10 @@ struct Call {
     of: u64,
     /// For `check_sequencer`: the sequencer, and what it must match.
     request: v1::CheckSequencerRequest,
+    /// For `flood`: the file with one lock and its sequencer per line.
+    file: String,
+    workers: usize,
+    duration_ms: u64,
 }
 
 /// The fields of an answer, without its `id`.
@@ -68,6 +73,7 @@ impl Actor {
             "check" => self.check(&call),
             "unlock" => self.unlock(&call).await,
             "check_sequencer" => self.check_sequencer(call).await,
+            "flood" => self.flood(&call).await,
             "holder" => self.holder(&call).await,
             // `main` has already aborted the task of the canceled call.
             "cancel" => Ok(json!({ "ok": true })),
@@ -159,9 +165,40 @@ impl Actor {
     }
 
     async fn check_sequencer(&self, call: Call) -> Answer {
-        let result = self.client().check_sequencer(call.request).await.map_err(call_failed)?;
+        let limit = call.timeout_ms.map_or(Duration::MAX, Duration::from_millis);
+        let checking = tokio::time::timeout(limit, self.client().check_sequencer(call.request));
+        let result = checking.await.map_err(|error| failure("timeout", error))?.map_err(call_failed)?;
         let CheckResult::Current(held) = result else { return Ok(json!({ "ok": true, "current": false })) };
         Ok(json!({ "ok": true, "current": true, "token": held.token.get(), "slot": held.slot.0 }))
+    }
+
+    async fn flood(&self, call: &Call) -> Answer {
+        let text = std::fs::read_to_string(&call.file).map_err(|error| failure("BAD_ARGUMENT", error))?;
+        let holds = text.lines().filter_map(|line| line.split_once(' '));
+        let holds: Arc<[_]> = holds
+            .map(|(lock, sequencer)| (LockName::new(lock).expect("a lock"), sequencer.to_owned()))
+            .collect();
+        let count = Arc::new(AtomicUsize::new(0));
+        let began = Instant::now();
+        let end = began + Duration::from_millis(call.duration_ms);
+        let mut workers = tokio::task::JoinSet::new();
+        for _ in 0..call.workers {
+            let (client, holds, count) = (self.client().clone(), holds.clone(), count.clone());
+            workers.spawn(async move {
+                while Instant::now() < end {
+                    let (lock, sequencer) = &holds[count.fetch_add(1, Ordering::Relaxed) % holds.len()];
+                    match client.check_lock(lock, sequencer).await.map_err(call_failed)? {
+                        CheckResult::Current(_) => {}
+                        other => return Err(failure("failed", other)),
+                    }
+                }
+                Ok(())
+            });
+        }
+        workers.join_all().await.into_iter().collect::<Result<(), _>>()?;
+        Ok(
+            json!({ "ok": true, "checks": count.load(Ordering::Relaxed), "elapsed_ms": began.elapsed().as_millis() }),
+        )
     }
 
     async fn holder(&self, call: &Call) -> Answer {

@@ -1,6 +1,7 @@
 // @ts-check
 // Asks the cluster whether the sender of a sequencer still holds its lock. The nodes compare all fields.
 
+import { Buffer } from "node:buffer";
 import { checkOptions } from "./arguments.js";
 import { steadyNow } from "./clock.js";
 import { CALL_TIMEOUT_MS } from "./cluster.js";
@@ -8,12 +9,20 @@ import { badArgument } from "./errors.js";
 
 /** @import { CheckOptions, CheckResult } from "../index.d.ts" */
 /** @import { Calls } from "./calls.js" */
+/** @import { CheckQueue } from "./check-queue.js" */
+
+/** The nodes refuse longer texts. */
+const LOCK_BYTES_MAX = 512;
+const SEQUENCER_BYTES_MAX = 4_096;
+const SLOTS_MAX = 2 ** 31 - 1;
+const HIDDEN_CHARACTER = /[\p{C}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}]/u;
 
 /**
- * @param {Calls} calls @param {string | null | undefined} sequencer @param {string} lock @param {CheckOptions} options
+ * @param {Calls} calls @param {CheckQueue} queue
+ * @param {string | null | undefined} sequencer @param {string} lock @param {CheckOptions} options
  * @returns {Promise<CheckResult>}
  */
-export async function checkSequencer(calls, sequencer, lock, options) {
+export async function checkSequencer(calls, queue, sequencer, lock, options) {
   // JSON would leave out a missing name, and the holder of any lock would then pass.
   if (typeof lock !== "string") throw badArgument("check needs the name of the lock as its second argument");
   checkOptions(options, ["mode", "slot", "capacity", "token", "signal"]);
@@ -21,8 +30,39 @@ export async function checkSequencer(calls, sequencer, lock, options) {
   // JSON would turn NaN into null, which the nodes don't compare.
   const invalid = Object.entries(expected).find(([, value]) => typeof value === "number" && !Number.isFinite(value));
   if (invalid) throw badArgument(`${invalid[0]} must be an integer, but is ${invalid[1]}`);
-  const limits = { signal, deadline: steadyNow() + CALL_TIMEOUT_MS };
-  const { result } = await calls.call("check_sequencer", { sequencer, lock, ...expected }, limits);
-  const { state, message, token, slot, mode, client } = result;
+  const request = { sequencer: sequencer ?? "", lock, ...expected };
+  if (!isBatchable(request)) {
+    const { result } = await calls.call("check_sequencer", request, { signal, deadline: steadyNow() + CALL_TIMEOUT_MS });
+    return resultOf(result);
+  }
+  // Nodes before 0.2.0 would ignore the expectations in a batch. They refuse this field, which accepts every slot.
+  request.capacity ??= SLOTS_MAX;
+  return resultOf(await queue.check(JSON.stringify(request), signal));
+}
+
+/** @param {Omit<CheckResult, "isCurrent">} result @returns {CheckResult} */
+function resultOf({ state, message, token, slot, mode, client }) {
   return { isCurrent: state === "current", state, message, token, slot, mode, client };
+}
+
+/**
+ * Returns whether a request is valid and means the same in a batch. There, one invalid item would fail all the others, an empty
+ * lock name or a token of 0 would match any hold, and a token without a sequencer would be checked as an unsigned grant.
+ * @param {CheckOptions & { sequencer: string, lock: string }} request
+ */
+function isBatchable({ sequencer, lock, mode, slot, capacity, token }) {
+  if (lock === "" || (sequencer === "" && token != null)) return false;
+  if (!isVisibleText(lock, LOCK_BYTES_MAX) || !isVisibleText(sequencer, SEQUENCER_BYTES_MAX)) return false;
+  if (mode != null && mode !== "exclusive" && mode !== "shared") return false;
+  return isUnsetOrWithin(slot, 0, SLOTS_MAX) && isUnsetOrWithin(capacity, 1, SLOTS_MAX) && isUnsetOrWithin(token, 1, Infinity);
+}
+
+/** @param {unknown} text @param {number} bytesMax */
+function isVisibleText(text, bytesMax) {
+  return typeof text === "string" && Buffer.byteLength(text) <= bytesMax && !HIDDEN_CHARACTER.test(text);
+}
+
+/** @param {number | undefined} number @param {number} min @param {number} max */
+function isUnsetOrWithin(number, min, max) {
+  return number == null || (Number.isSafeInteger(number) && min <= number && number <= max);
 }

@@ -7,6 +7,7 @@ import process from "node:process";
 import { Acquisition } from "./acquisition.js";
 import { checkOptions, checkTime, checkWork, LOCK_OPTIONS, ONCE_OPTIONS, requestOf } from "./arguments.js";
 import { Calls, waitUntil } from "./calls.js";
+import { CheckQueue } from "./check-queue.js";
 import { checkSequencer } from "./check.js";
 import { clearTimeout, setTimeout, steadyNow } from "./clock.js";
 import { CALL_TIMEOUT_MS, Cluster } from "./cluster.js";
@@ -45,6 +46,7 @@ class Client {
   #ttl;
   #name;
   #calls;
+  #checks;
   #pendingRuns;
   /** The latest session. */
   #session;
@@ -55,6 +57,7 @@ class Client {
     this.#ttl = ttl;
     this.#name = name;
     this.#calls = new Calls(this.#cluster, ttl);
+    this.#checks = new CheckQueue(this.#cluster, ttl);
   }
 
   async lock(name, options = {}) {
@@ -104,7 +107,7 @@ class Client {
   }
 
   async check(sequencer, lock, options = {}) {
-    return await checkSequencer(this.#calls, sequencer, lock, options);
+    return await checkSequencer(this.#calls, this.#checks, sequencer, lock, options);
   }
 
   /** Returns an acquisition that holds its lock. */

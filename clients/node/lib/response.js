@@ -43,6 +43,7 @@ function isSuccess(body, operation) {
   if (operation === "get_status") return typeof body?.cluster_id === "string";
   if (operation === "me") return typeof body?.principal === "string";
   if (operation === "check_sequencer") return typeof body?.result?.message === "string";
+  if (operation === "check") return isListOfObjects(body?.results) && typeof body.results[0]?.message === "string";
   if (operation === "report_rejections") return isListOfObjects([body]);
   if (body?.lock) return isListOfObjects(body.lock.slots);
   if (body?.revision) return true;

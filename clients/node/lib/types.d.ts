@@ -75,6 +75,7 @@ export interface Bodies {
   get_lock: { lock: { token: number; slots: { slot: number; checkpoint?: string }[] } };
   get_status: { cluster_id: string };
   check_sequencer: { result: Omit<import("../index.d.ts").CheckResult, "isCurrent"> };
+  check: { results: Bodies["check_sequencer"]["result"][] };
   set_checkpoint: object;
   report_rejections: object;
 }

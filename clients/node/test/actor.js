@@ -1,6 +1,7 @@
 // Lets the conformance suite control the Node.js client. It reads one JSON command per line from stdin, and prints each answer
 // as a line of JSON. docs/internals/conformance.md describes the commands.
 
+import { readFileSync } from "node:fs";
 import process from "node:process";
 import { createInterface } from "node:readline";
 import { connect, LockLost, LockTimeout } from "palisade-locks";
@@ -42,9 +43,24 @@ const commands = {
   check: ({ lock }) => locks.get(lock).check(),
   unlock: ({ lock }) => locks.get(lock).unlock(),
   holder: async ({ name }) => ({ holder: await client.holder(name) }),
-  check_sequencer: async ({ request: { sequencer, lock, ...options } }) => {
+  check_sequencer: async ({ id, timeout_ms, request: { sequencer, lock, ...options } }) => {
+    options.signal = timeout_ms ? AbortSignal.timeout(timeout_ms) : optionsOf({ id }).signal;
     const { isCurrent, state, token, slot } = await client.check(sequencer, lock, options);
     return { current: isCurrent, state, token, slot };
+  },
+  async flood({ file, workers, duration_ms }) {
+    const holds = readFileSync(file, "utf8").trim().split("\n").map((line) => line.split(" "));
+    const began = Date.now();
+    let checks = 0;
+    const work = async () => {
+      while (Date.now() - began < duration_ms) {
+        const [lock, sequencer] = holds[checks++ % holds.length];
+        const result = await client.check(sequencer, lock);
+        if (!result.isCurrent) throw Object.assign(new Error(result.message), { code: "failed" });
+      }
+    };
+    await Promise.all(Array.from({ length: workers }, work));
+    return { checks, elapsed_ms: Date.now() - began };
   },
   sequencer: ({ lock }) => ({ sequencer: locks.get(lock).sequencer }),
 };
@@ -68,7 +84,7 @@ function printJSON(message) {
 }
 
 function classify(error) {
-  if (error instanceof LockTimeout) return "timeout";
+  if (error instanceof LockTimeout || error.name === "TimeoutError") return "timeout";
   if (error instanceof LockLost) return "lost";
   return error.name === "AbortError" ? "canceled" : error.code ?? error.name;
 }

@@ -10,7 +10,7 @@ from typing import Any, Generic, TypeVar
 
 from . import _context
 from ._acquisition import Sessions
-from ._check import CheckResult, Mode, check
+from ._check import Checker, CheckResult, Mode
 from ._clock import monotonic
 from ._engine import engine, prepare_for_fork
 from ._errors import PalisadeError
@@ -46,6 +46,7 @@ class BaseClient(Generic[L]):
             raise ValueError(f"the TTL must be between 2 s and 24 h, but is {nodes.ttl} s")
         self._nodes, self._client_name = Link(nodes), client_name
         self._sessions = Sessions(self._nodes, client_name)
+        self._checker = Checker(self._nodes)
 
     def lock(
         self,
@@ -119,14 +120,17 @@ class Client(BaseClient[Lock]):
         slot: int | None = None,
         capacity: int | None = None,
         token: int | None = None,
+        timeout: Seconds | None = None,
     ) -> CheckResult:
         """Asks the cluster whether the sender of a sequencer still holds `lock`. The result is true if it does.
 
         The sequencer must also match each option that you give. With `capacity`, its slot must be below that number.
         The holder can lose the lock right after the call, so still compare the token in one step with your write.
+
+        Concurrent checks share requests. Without a verdict, the call raises `PalisadeError` after 10 s or a shorter `timeout`.
         """
         request = {"sequencer": sequencer, "lock": lock, "mode": mode, "slot": slot, "capacity": capacity, "token": token}
-        return _call(check(self._nodes, request))
+        return self._checker.check(request, timeout)
 
     def once(
         self,
@@ -192,10 +196,11 @@ class AsyncClient(BaseClient[AsyncLock]):
         slot: int | None = None,
         capacity: int | None = None,
         token: int | None = None,
+        timeout: Seconds | None = None,
     ) -> CheckResult:
         """Works like `Client.check`."""
         request = {"sequencer": sequencer, "lock": lock, "mode": mode, "slot": slot, "capacity": capacity, "token": token}
-        return await _call_async(check(self._nodes, request))
+        return await self._checker.check_async(request, timeout)
 
     def once(
         self,

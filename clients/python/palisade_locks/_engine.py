@@ -106,8 +106,12 @@ class Engine:
             except Exception as error:
                 outcome.fail(error)
 
-        self.call(lambda: self._keep(run(), self._submitted))
+        self.call(lambda: self.start(run()))
         return outcome
+
+    def start(self, work: Coroutine[Any, Any, None]) -> None:
+        """Runs `work` in the background. Call this inside the loop."""
+        self._keep(work, self._submitted)
 
     def finish_before_exit(self, work: Coroutine[Any, Any, None]) -> None:
         """Runs `work` in the background. An exiting process waits up to EXIT_SECONDS for it. Call this inside the loop."""

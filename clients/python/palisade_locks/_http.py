@@ -176,6 +176,9 @@ def parse_body(operation: str, status: int, body: bytes) -> Document:
 def is_result(operation: str, document: Document) -> bool:
     if operation == "check_sequencer":
         return isinstance(document.get("result"), dict) and "state" in document["result"]
+    if operation == "check":
+        results = document.get("results")
+        return isinstance(results, list) and all(isinstance(result, dict) and "state" in result for result in results)
     return "granted" in document or operation not in ("batch", "poll")
 
 

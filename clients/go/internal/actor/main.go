@@ -26,13 +26,16 @@ type command struct {
 	Timeout                          *time.Duration `json:"timeout_ms"`
 	LockDelay                        *time.Duration `json:"lock_delay_ms"`
 	Request                          checkRequest
+	File                             string
+	Workers                          int
+	Duration                         time.Duration `json:"duration_ms"`
 }
 
 type checkRequest struct {
 	Sequencer, Lock, Mode string
 	Slot                  *int
-	Capacity              int
-	Token                 int64
+	Capacity              *int
+	Token                 *int64
 }
 
 type message map[string]any
@@ -88,7 +91,14 @@ func perform(ctx context.Context, c command) (message, error) {
 	case "sequencer":
 		return message{"sequencer": held.(*palisade.Lock).Sequencer()}, nil
 	case "check_sequencer":
+		if c.Timeout != nil {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(ctx, *c.Timeout*time.Millisecond)
+			defer cancel()
+		}
 		return checkSequencer(ctx, c.Request)
+	case "flood":
+		return flood(c)
 	case "holder":
 		holder, err := client.Holder(ctx, c.Name)
 		return message{"holder": holder}, err
@@ -98,11 +108,11 @@ func perform(ctx context.Context, c command) (message, error) {
 
 func checkSequencer(ctx context.Context, request checkRequest) (message, error) {
 	var expected []palisade.Expectation
-	if request.Capacity != 0 {
-		expected = append(expected, palisade.ExpectCapacity(request.Capacity))
+	if request.Capacity != nil {
+		expected = append(expected, palisade.ExpectCapacity(*request.Capacity))
 	}
-	if request.Token != 0 {
-		expected = append(expected, palisade.ExpectToken(request.Token))
+	if request.Token != nil {
+		expected = append(expected, palisade.ExpectToken(*request.Token))
 	}
 	if request.Slot != nil {
 		expected = append(expected, palisade.ExpectSlot(*request.Slot))

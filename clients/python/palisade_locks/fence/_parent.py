@@ -30,7 +30,7 @@ class Facts:
     slot: int
     shared: bool
     client: str
-    sequencer: str
+    sequencer: str = dataclasses.field(repr=False)
     is_shard: bool
     is_after_release: bool
     receipt: Receipt | None

@@ -69,7 +69,21 @@ record Json(Map<?, ?> fields) {
         return type.cast(value);
     }
 
+    /** Returns whether a text is printable ASCII that needs no escapes, as a sequencer is. */
+    static boolean isPlainAscii(String text) {
+        for (int index = 0; index < text.length(); index++) {
+            char c = text.charAt(index);
+            if (c < ' ' || c > '~' || c == '"' || c == '\\') {
+                return false;
+            }
+        }
+        return true;
+    }
+
     private static String quote(String text) {
+        if (isPlainAscii(text)) {
+            return '"' + text + '"';
+        }
         var quoted = new StringBuilder("\"");
         for (int index = 0; index < text.length(); index = text.offsetByCodePoints(index, 1)) {
             int c = text.codePointAt(index);

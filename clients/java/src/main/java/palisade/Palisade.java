@@ -29,7 +29,7 @@ import java.util.concurrent.Semaphore;
  * and the client logs a warning.
  */
 public final class Palisade implements AutoCloseable {
-    /** Limits the calls of {@link #holder} and {@link #check} that are under way, and with them the connections. */
+    /** Limits the calls of {@link #holder} and the unbatched checks that are under way, and with them the connections. */
     private static final int READS_MAX = 2;
     /** The timeout of calls that don't wait in a lock's queue. */
     static final long CALL_MILLIS_MAX = 10_000;
@@ -40,6 +40,7 @@ public final class Palisade implements AutoCloseable {
 
     private final List<String> endpoints;
     private final Nodes nodes;
+    private final CheckQueue checks;
     private final long ttlMillis;
     private final String clientName;
     private final Semaphore reads = new Semaphore(READS_MAX, true);
@@ -59,6 +60,7 @@ public final class Palisade implements AutoCloseable {
         endpoints = isTest || builder.endpoints.isEmpty() ? context.endpoints() : builder.endpoints;
         nodes = new Nodes(context, endpoints);
         ttlMillis = builder.ttl.toMillis();
+        checks = new CheckQueue(nodes, ttlMillis, () -> isClosed);
         clientName = builder.clientName.isEmpty() ? findHostName() + ":" + ProcessHandle.current().pid() : builder.clientName;
     }
 
@@ -165,7 +167,7 @@ public final class Palisade implements AutoCloseable {
      * @throws PalisadeException if the cluster refuses the request, or doesn't respond within 10 s
      */
     public Optional<Holder> holder(String name) throws InterruptedException {
-        return read("get_lock", Json.write(Map.of("lock", name))).object("lock").list("slots", Json.class).stream()
+        return read("get_lock", Json.write(Map.of("lock", name)), CALL_MILLIS_MAX).object("lock").list("slots", Json.class).stream()
                 .filter(slot -> slot.has("held"))
                 .flatMap(slot -> slot.object("held").list("holders", Json.class).stream())
                 .map(holder -> new Holder(holder.number("token"), holder.text("client"), holder.text("metadata")))
@@ -176,20 +178,35 @@ public final class Palisade implements AutoCloseable {
      * Asks the cluster whether the sender of a sequencer still holds its lock. An invalid or missing sequencer is a result, and no
      * error. The holder can lose the lock right after the call, so still compare the token in one step with your write.
      *
+     * <p>Concurrent checks share requests. The timeout includes the time that a check spends queued.
+     *
      * @throws PalisadeException if the cluster refuses the request, or doesn't respond within 10 s
      */
     public CheckResult check(String sequencer, Expected expected) throws InterruptedException {
-        return CheckResult.of(read("check_sequencer", expected.toRequest(sequencer)).object("result"));
+        return check(sequencer, expected, Duration.ofMillis(CALL_MILLIS_MAX));
     }
 
-    private Json read(String operation, String body) throws InterruptedException {
+    /** Works like {@link #check(String, Expected)}, but fails after this timeout if it is shorter than 10 s. */
+    public CheckResult check(String sequencer, Expected expected, Duration timeout) throws InterruptedException {
+        String text = Objects.requireNonNullElse(sequencer, "");
+        String request = expected.toRequest(text);
+        long millis = Math.min(toMillis(timeout), CALL_MILLIS_MAX);
+        if (expected.isBatchable(text)) {
+            return CheckResult.of(checks.check(request, millis));
+        }
+        return CheckResult.of(read("check_sequencer", request, millis).object("result"));
+    }
+
+    private Json read(String operation, String body, long timeoutMillis) throws InterruptedException {
         Moment started = Moment.now();
         var request = Request.of(operation, body, ttlMillis, Request.Kind.IMMEDIATE);
         var call = new Call(nodes, request, Call.Persistence.WHILE_REACHABLE, failure -> {});
         Response response;
-        reads.acquire();
+        if (!reads.tryAcquire(timeoutMillis, MILLISECONDS)) {
+            throw call.failure();
+        }
         try {
-            response = call.sendUntil(() -> isClosed || started.ageMillis() >= CALL_MILLIS_MAX)
+            response = call.sendUntil(() -> isClosed || started.ageMillis() >= timeoutMillis)
                     .orElseThrow(() -> isClosed ? Session.canceled() : call.failure());
         } finally {
             reads.release();

@@ -38,6 +38,8 @@ record Response(Moment sent, int status, Json body) {
             boolean isResult = switch (operation) {
                 case "get_status" -> !body.text("cluster_id").isEmpty();
                 case "check_sequencer" -> body.has("result") && !CheckResult.of(body.object("result")).message().isEmpty();
+                case "check" -> body.has("results")
+                        && body.list("results", Json.class).stream().noneMatch(result -> CheckResult.of(result).message().isEmpty());
                 case Standby.OPERATION -> body.has("principal");
                 case Report.OPERATION -> true;
                 default -> body.has("granted") || body.has("lock") || body.has("revision");

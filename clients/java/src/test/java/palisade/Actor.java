@@ -6,13 +6,22 @@ import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStreamReader;
 import java.io.PrintStream;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Collections;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
+import java.util.concurrent.ThreadPoolExecutor;
+import java.util.concurrent.atomic.AtomicInteger;
 
 /**
  * Lets the conformance suite control the Java client. It reads one JSON command per line from stdin, and prints each answer as
@@ -82,8 +91,13 @@ final class Actor {
             }
             case "check_sequencer" -> {
                 Json request = call.object("request");
-                CheckResult result = client.check(request.text("sequencer"), readExpected(request));
+                CheckResult result = call.has("timeout_ms")
+                        ? client.check(request.text("sequencer"), readExpected(request), Duration.ofMillis(call.number("timeout_ms")))
+                        : client.check(request.text("sequencer"), readExpected(request));
                 return Map.of("current", result.isCurrent(), "state", result.state(), "token", result.token(), "slot", result.slot());
+            }
+            case "flood" -> {
+                return flood(call);
             }
             case "sequencer" -> {
                 return Map.of("sequencer", locks.get(call.number("lock")).sequencer());
@@ -108,6 +122,35 @@ final class Actor {
         Lock lock = acquired.get();
         keep(call, lock);
         return Map.of("token", lock.token(), "slot", lock.slot(), "sequencer", lock.sequencer());
+    }
+
+    private Map<String, ?> flood(Json call) throws InterruptedException, IOException {
+        List<String[]> holds = Files.readAllLines(Path.of(call.text("file"))).stream().map(line -> line.split(" ")).toList();
+        int workers = (int) call.number("workers");
+        var pool = (ThreadPoolExecutor) Executors.newFixedThreadPool(workers);
+        pool.prestartAllCoreThreads();
+        var count = new AtomicInteger();
+        Moment began = Moment.now();
+        Callable<Void> work = () -> {
+            while (began.ageMillis() < call.number("duration_ms")) {
+                String[] hold = holds.get(count.getAndIncrement() % holds.size());
+                CheckResult result = client.check(hold[1], Expected.lock(hold[0]));
+                if (!result.isCurrent()) {
+                    throw new IOException(result.message());
+                }
+            }
+            return null;
+        };
+        try {
+            for (Future<Void> worker : pool.invokeAll(Collections.nCopies(workers, work))) {
+                worker.get();
+            }
+            return Map.of("checks", count.get(), "elapsed_ms", began.ageMillis());
+        } catch (ExecutionException failed) {
+            throw new IOException(failed.getCause());
+        } finally {
+            pool.shutdown();
+        }
     }
 
     private void work(Json call, Run run) throws IOException {

@@ -4,6 +4,7 @@
 import { clearTimeout, nextTurn, setTimeout } from "./clock.js";
 import { CALL_TIMEOUT_MS, renewHedgeDelay } from "./cluster.js";
 import { PalisadeError, UNAVAILABLE, unreachable } from "./errors.js";
+import { onAbort } from "./signals.js";
 
 /** @import { Bodies, Cluster } from "./types.d.ts" */
 /** @typedef {Bodies["check_sequencer"]["result"]} Result */
@@ -40,8 +41,7 @@ export class CheckQueue {
   async check(request, signal) {
     if (signal?.aborted) throw signal.reason;
     const { check, outcome } = newCheck(request);
-    const abort = () => check.fail(signal?.reason);
-    signal?.addEventListener("abort", abort);
+    const stopListening = signal && onAbort(signal, () => check.fail(signal.reason));
     const giveUp = () => check.fail(copyOf(this.#failure ?? unreachable("no node answered the check in time")));
     const timer = setTimeout(giveUp, CALL_TIMEOUT_MS);
     this.#add(check);
@@ -55,7 +55,7 @@ export class CheckQueue {
       check.isDone = true;
       this.#callers--;
       clearTimeout(timer);
-      signal?.removeEventListener("abort", abort);
+      stopListening?.();
     }
   }
 

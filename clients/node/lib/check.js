@@ -15,6 +15,7 @@ import { badArgument } from "./errors.js";
 const LOCK_BYTES_MAX = 512;
 const SEQUENCER_BYTES_MAX = 4_096;
 const SLOTS_MAX = 2 ** 31 - 1;
+const PRINTABLE_ASCII = /^[ -~]*$/;
 const HIDDEN_CHARACTER = /[\p{C}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}]/u;
 
 /**
@@ -27,9 +28,7 @@ export async function checkSequencer(calls, queue, sequencer, lock, options) {
   if (typeof lock !== "string") throw badArgument("check needs the name of the lock as its second argument");
   checkOptions(options, ["mode", "slot", "capacity", "token", "signal"]);
   const { signal, ...expected } = options;
-  // JSON would turn NaN into null, which the nodes don't compare.
-  const invalid = Object.entries(expected).find(([, value]) => typeof value === "number" && !Number.isFinite(value));
-  if (invalid) throw badArgument(`${invalid[0]} must be an integer, but is ${invalid[1]}`);
+  for (const [name, value] of Object.entries(expected)) checkNumber(name, value);
   const request = { sequencer: sequencer ?? "", lock, ...expected };
   if (!isBatchable(request)) {
     const { result } = await calls.call("check_sequencer", request, { signal, deadline: steadyNow() + CALL_TIMEOUT_MS });
@@ -38,6 +37,13 @@ export async function checkSequencer(calls, queue, sequencer, lock, options) {
   // Nodes before 0.2.0 would ignore the expectations in a batch. They refuse this field, which accepts every slot.
   request.capacity ??= SLOTS_MAX;
   return resultOf(await queue.check(JSON.stringify(request), signal));
+}
+
+/** @param {string} name @param {unknown} value */
+function checkNumber(name, value) {
+  // JSON would turn NaN into null, which the nodes don't compare.
+  if (typeof value === "number" && !Number.isFinite(value)) throw badArgument(`${name} must be an integer, but is ${value}`);
+  if (typeof value === "bigint") throw new TypeError(`${name} must be a number, but is a BigInt; convert it with Number()`);
 }
 
 /** @param {Omit<CheckResult, "isCurrent">} result @returns {CheckResult} */
@@ -59,7 +65,9 @@ function isBatchable({ sequencer, lock, mode, slot, capacity, token }) {
 
 /** @param {unknown} text @param {number} bytesMax */
 function isVisibleText(text, bytesMax) {
-  return typeof text === "string" && Buffer.byteLength(text) <= bytesMax && !HIDDEN_CHARACTER.test(text);
+  if (typeof text !== "string") return false;
+  if (PRINTABLE_ASCII.test(text)) return text.length <= bytesMax;
+  return Buffer.byteLength(text) <= bytesMax && !HIDDEN_CHARACTER.test(text);
 }
 
 /** @param {number | undefined} number @param {number} min @param {number} max */

@@ -5,6 +5,7 @@ import { Buffer } from "node:buffer";
 import http from "node:http";
 import net from "node:net";
 import tls from "node:tls";
+import { URL, urlToHttpOptions } from "node:url";
 import { clearTimeout, setTimeout } from "./clock.js";
 import { isDenial, PalisadeError, unreachable } from "./errors.js";
 import { now } from "./lease.js";
@@ -71,8 +72,11 @@ export class Transport {
     const timer = setTimeout(abort, timeout);
     signal.addEventListener("abort", abort);
     try {
-      const agent = this.#route(endpoint)[isPoll ? "polls" : "calls"];
-      request = http.request(`http://${endpoint}/v1/${operation}`, { method: "POST", agent });
+      const route = this.#route(endpoint);
+      route.url ??= urlToHttpOptions(new URL(`http://${endpoint}`));
+      const { hostname, port } = route.url;
+      const agent = isPoll ? route.polls : route.calls;
+      request = http.request({ hostname, port, path: `/v1/${operation}`, method: "POST", agent });
       if (tokenBase) request.setHeader("Palisade-Token-Base", tokenBase);
       request.setHeader("Content-Type", "application/json");
       if (this.#settings.token) request.setHeader("Authorization", `Bearer ${this.#settings.token}`);

@@ -68,3 +68,19 @@ test("logs have no secrets", async () => {
     for (const secret of [findSettings({}).token, lock.sequencer]) assert.ok(!text.includes(secret));
   });
 });
+
+test("checks that share a signal use one listener, and are all aborted", async () => {
+  const controller = new AbortController();
+  const { signal } = controller;
+  const start = () => Array.from({ length: 50 }, () => client.check("text", "shared-signal", { signal }));
+  await Promise.all(start());
+  assert.equal(getEventListeners(signal, "abort").length, 0);
+  const checks = start();
+  assert.equal(getEventListeners(signal, "abort").length, 1);
+  controller.abort(new RangeError());
+  await Promise.all(checks.map((check) => assert.rejects(check, RangeError)));
+});
+
+test("a check names the option that is a BigInt", async () => {
+  await assert.rejects(client.check("text", "big", { token: 1n }), /token must be a number/);
+});

@@ -66,6 +66,8 @@ class Checker:
         return _result_of(check)
 
     def _submit(self, request: Document) -> tuple[CheckQueue, Check]:
+        if isinstance(request.get("sequencer"), bytes | bytearray):
+            raise TypeError('the sequencer must be a str; convert a raw header with .decode("latin-1")')
         named = {name: value for name, value in request.items() if value is not None}
         # The nodes refuse an empty name. Without any, the holder of each lock would pass.
         named.setdefault("lock", "")

@@ -34,6 +34,8 @@ class CheckQueue:
         self._open: OrderedDict[Check, None] = OrderedDict()
         self._unsent: OrderedDict[Check, None] = OrderedDict()
         self._senders = 0
+        # Limits the connections of all clients in this process. Only the engine's thread may get it from the pool.
+        self._permits: asyncio.Semaphore | None = None
         # Shrinks when a node or a proxy refuses a batch.
         self._items_max = ITEMS_MAX
         self._has_timer = False
@@ -85,10 +87,10 @@ class CheckQueue:
             check.outcome.fail(copy.copy(error))
 
     async def _send_all(self) -> None:
+        self._permits = self._permits or self.engine.pool.permit(self._nodes.context.endpoints[0], "check")
         try:
             while self._unsent:
-                # The permits limit the connections of all clients in this process.
-                async with self.engine.pool.permit(self._nodes.context.endpoints[0], "check"):
+                async with self._permits:
                     if batch := self._take():
                         await self._send(batch)
         finally:
@@ -127,11 +129,7 @@ class CheckQueue:
         is_single = len(requests) == 1
         body = json.dumps(requests[0] if is_single else {"items": requests})
         call = Call(self._nodes, "check_sequencer" if is_single else "check", body, on_failure=self._note)
-        try:
-            async with asyncio.timeout(RESPONSE_SECONDS):
-                response = await call.send()
-        except TimeoutError:
-            raise call.failure() from None
+        response = await call.send(monotonic() + RESPONSE_SECONDS)
         self._failure = None
         if response.action != "done" and is_single:
             raise response.error()

@@ -12,6 +12,7 @@ Start reading at `Call.send`. Everything here runs in the client's background ev
 import asyncio
 import itertools
 import json
+import math
 import ssl
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -172,13 +173,13 @@ class Call:
         # The number of copies that may have taken effect. Those refused for a bad credential or missing TLS don't count.
         self._sent_copies = 0
 
-    async def send(self) -> Response:
-        """Returns the first final response. Raises an error if no node accepts the client. The caller limits the time."""
+    async def send(self, deadline: float = math.inf) -> Response:
+        """Returns the first final response. Raises an error if no node accepts the client, or soon after the deadline."""
         order = itertools.cycle(self._endpoints)
         pause = 0.0
         try:
             while True:
-                response = await self._wait(self._start(next(order)))
+                response = await self._wait(self._start(next(order)), deadline)
                 if response:
                     self._errors.clear()
                     self._nodes.learn(response)
@@ -191,6 +192,8 @@ class Call:
                         self._give_up_or_warn()
                 await asyncio.sleep(pause)
                 pause = min(pause + 0.025, 0.25)
+                if monotonic() >= deadline:
+                    raise self.failure()
         finally:
             while self._copies:
                 task, copy = self._copies.popitem()
@@ -246,14 +249,14 @@ class Call:
             self._copies[asyncio.create_task(self._try(copy, may_reuse=not running))] = copy
         return copy
 
-    async def _wait(self, newest: Copy) -> Response | None:
+    async def _wait(self, newest: Copy, deadline: float) -> Response | None:
         """Returns a final response, or `None` if it is time to ask the next node."""
         while True:
             limit = self._hedge_delay if newest.is_sent else hedge_delay(self._nodes.ttl)
             # Behind a load balancer, all learned addresses may be silent. They must not use up the lease.
             if newest.endpoint in self._learned and newest.endpoint != self._endpoints[0] and self._is_idempotent:
                 limit = min(limit, 2) / 4
-            left = newest.began + limit - monotonic()
+            left = min(newest.began + limit, deadline) - monotonic()
             if left <= 0 or not self._copies:
                 return None
             # A poll gets no response while it waits. After 1 s without an error, assume that its node works again.

@@ -154,3 +154,8 @@ def test_failed_check_neither_accepts_nor_reports_stale(start):
         cluster.run("access", "remove", "resource")
         assert [error_of(response) for response in write_to_both(b"refused")] == [(500, "CANNOT_DECIDE")] * 2
         assert [set(service.orders()) for service in services] == [{"repeat"}] * 2
+
+
+def test_sequencer_as_bytes_gets_a_clear_error(client):
+    with pytest.raises(TypeError, match="the sequencer must be a str"):
+        client.check(b"raw header", "orders")

@@ -14,6 +14,9 @@ use crate::error;
 /// Above this number, a number with a decimal point may have been rounded.
 const EXACT_MAX: f64 = 9_007_199_254_740_991.0;
 
+/// Sequencers and access tokens are longer than this, and the names of fields and variants are shorter.
+const QUOTED_BYTES_MAX: usize = 64;
+
 /// Returns the content type without its parameters, or an empty text.
 pub(super) fn media_type(headers: &HeaderMap) -> &str {
     let content_type = headers.get(header::CONTENT_TYPE).map(|value| value.to_str().unwrap_or("?"));
@@ -115,12 +118,21 @@ fn simplify(value: &mut Value) {
 /// Reads a request. An error names its field.
 fn with_field_names<'de, T: DeserializeOwned>(from: impl Deserializer<'de>) -> Result<T, String> {
     serde_path_to_error::deserialize(from).map_err(|error| {
-        let why = error.inner().to_string();
+        let why = without_credentials(&error.inner().to_string());
         match why.starts_with("unknown field") || error.path().iter().len() == 0 {
             true => proto_json::explain(&why),
             false => format!("{}: {}", error.path(), proto_json::explain(&why)),
         }
     })
+}
+
+/// Serde quotes an invalid value, which may be a credential in the wrong field. Callers often log these errors.
+fn without_credentials(message: &str) -> String {
+    let long_words = message.split([' ', '"', '`']).filter(|word| word.len() > QUOTED_BYTES_MAX);
+    match long_words.max_by_key(|word| word.len()) {
+        Some(word) => message.replace(word, "…"),
+        None => message.to_owned(),
+    }
 }
 
 #[cfg(test)]
@@ -141,6 +153,17 @@ mod tests {
             ),
             clean
         );
+    }
+
+    #[test]
+    fn an_error_does_not_repeat_a_misplaced_sequencer() {
+        let sequencer = format!("{0}.{0}.{0}", "eyJh-_".repeat(15));
+        for field in ["token", "slot", "mode"] {
+            let body = format!(r#"{{"{field}": "{sequencer}"}}"#);
+            let error =
+                Input::Json(body.as_bytes()).read::<v1::CheckSequencerRequest>().expect_err("invalid");
+            assert!(error.message.starts_with(field) && !error.message.contains("eyJh"), "{error:?}");
+        }
     }
 
     #[test]

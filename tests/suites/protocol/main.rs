@@ -1,7 +1,7 @@
 //! Checks that clients in other languages can use the protocol: `protoc` and buf accept the `.proto` files, and a node describes
 //! its service through gRPC reflection.
 //!
-//! Needs: protoc, protoc-gen-go, python3 with venv, and PyPI.
+//! Needs: protoc with its two Go plugins, python3 with venv, and PyPI.
 //! The `protoc` of the distribution serves as an old version (3.21 in Debian 12).
 //! A current `protoc`, buf and the reflection client come from `tests/support/requirements.txt`.
 #![allow(clippy::unwrap_used, reason = "a failed test may panic")]
@@ -32,29 +32,32 @@ fn run_ok(command: &mut Command) -> String {
 }
 
 /// Compiles the files of the client API. Fails if there is an error or a warning.
-fn compile(protoc: &mut Command, output_option: &str) {
+fn compile(protoc: &mut Command) {
     let folder = tempfile::tempdir().unwrap();
     let files =
         std::fs::read_dir(format!("{PROTOS}/palisade/v1")).unwrap().map(|entry| entry.unwrap().path());
     let printed = run_ok(
-        protoc.arg("-I").arg(PROTOS).arg(output_option).arg(folder.path()).args(files.collect::<Vec<_>>()),
+        protoc.arg("-I").arg(PROTOS).arg("--python_out").arg(folder.path()).args(files.collect::<Vec<_>>()),
     );
     assert_eq!(printed, "");
 }
 
 #[test]
 fn old_protoc_compiles_the_client_api() {
-    compile(&mut Command::new("protoc"), "--python_out");
+    compile(&mut Command::new("protoc"));
 }
 
 #[test]
-fn protoc_generates_go_code_without_extra_options() {
-    compile(&mut Command::new("protoc"), "--go_out");
+fn the_go_generator_writes_a_client_without_options() {
+    let folder = tempfile::tempdir().unwrap();
+    assert_eq!(run_ok(Command::new(format!("{PROTOS}/generate-go")).current_dir(folder.path())), "");
+    let client = std::fs::read_to_string(folder.path().join("palisade/v1/lock_service_grpc.pb.go")).unwrap();
+    assert!(client.contains("package palisadev1") && client.contains("CheckSequencer("));
 }
 
 #[test]
 fn current_protoc_compiles_the_client_api() {
-    compile(with_python("python").args(["-m", "grpc_tools.protoc"]), "--python_out");
+    compile(with_python("python").args(["-m", "grpc_tools.protoc"]));
 }
 
 #[test]

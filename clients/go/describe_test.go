@@ -8,8 +8,7 @@ import (
 
 func TestFormattingOmitsTheSequencer(t *testing.T) {
 	const secret = "header.claims.signature"
-	lock := &Lock{acquisition: &acquisition{}}
-	lock.acquisition.grant.Sequencer = secret
+	lock := &Lock{acquisition: &acquisition{grant: &grant{Sequencer: secret}}}
 	values := []any{lock, &Run{lock: lock}, &InheritedLock{held: holdFacts{Sequencer: secret}}, &LeaseTransport{sequencer: secret}}
 	for _, value := range values {
 		if text := fmt.Sprintf("%[1]v %+[1]v %#[1]v %[1]s", value); strings.Contains(text, secret) {

@@ -64,6 +64,7 @@ impl Fence<PostgresMarks> {
         transaction: &Transaction<'_>,
         held: &(impl HeldLock + ?Sized),
     ) -> Result<(), FenceError> {
+        let began = crate::stats::now();
         let checked = self.check(held, Act::Write);
         let floor = checked.as_ref().ok().copied().flatten();
         let change = Change::Admit { act: Act::Write, token: held.token(), floor };
@@ -72,7 +73,7 @@ impl Fence<PostgresMarks> {
             Ok(_) => run(transaction, &step, "palisade_share", TOKEN).await.map(drop),
             Err(error) => Err(error),
         };
-        self.record(held, Act::Write, floor, outcome.as_ref().err());
+        self.record(held, Act::Write, began, floor, outcome.as_ref().err());
         outcome
     }
 }

@@ -92,11 +92,12 @@ impl<A> Guard<A> {
         act: Act,
         store: impl FnOnce(&MarkKey, Option<Token>, &mut bool) -> Result<R, FenceError>,
     ) -> Result<R, FenceError> {
+        let began = crate::stats::now();
         let (checked, mut is_accepted) = (self.0.check(held, act), false);
         let floor = checked.as_ref().ok().copied().flatten();
         let outcome =
             checked.and_then(|floor| store(&self.0.key(held.lock(), held.slot()), floor, &mut is_accepted));
-        self.0.record(held, act, floor, outcome.as_ref().err().filter(|_| !is_accepted));
+        self.0.record(held, act, began, floor, outcome.as_ref().err().filter(|_| !is_accepted));
         outcome
     }
 

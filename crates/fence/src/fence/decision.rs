@@ -5,7 +5,7 @@
 //! 3. `record` counts the result, and notifies the holder if its token was stale.
 
 use palisade_core::held_lock::HeldLock;
-use palisade_core::ids::{LockName, Slot};
+use palisade_core::ids::{LockName, Slot, WallTime};
 use palisade_core::mode::Mode;
 use palisade_core::rejections::{Refused, RejectedBy, StaleHolder, Writer};
 use palisade_core::sequencer::issuer;
@@ -16,7 +16,7 @@ use super::{Fence, Floor, Rejection, Writers};
 use crate::adapters::FenceStore;
 use crate::admit::{Act, Change, HighWaterMark, MarkKey, Step};
 use crate::error::FenceError;
-use crate::stats::Decision;
+use crate::stats::{self, Decision};
 use crate::verifier::SignedFloor;
 
 impl<S> Fence<S> {
@@ -31,6 +31,7 @@ impl<S> Fence<S> {
     where
         S: FenceStore<T>,
     {
+        let began = stats::now();
         let mut write_failed = false;
         let mut floor = None;
         let outcome = match self.check(held, act) {
@@ -54,7 +55,7 @@ impl<S> Fence<S> {
         // `Effect` without calling `write`, so `write_failed` stays false.
         let rejection = outcome.as_ref().err();
         let rejection = rejection.filter(|error| !write_failed && !matches!(error, FenceError::Effect(_)));
-        self.record(held, act, floor, rejection);
+        self.record(held, act, began, floor, rejection);
         outcome
     }
 
@@ -126,11 +127,13 @@ impl<S> Fence<S> {
         Ok(())
     }
 
-    /// Counts a decision. If the token was stale, also notifies the holder and calls `on_stale`.
+    /// Counts a decision. If the token was stale, also notifies the holder and calls `on_stale`. `began` is a time before
+    /// the token was checked.
     pub(crate) fn record(
         &self,
         held: &(impl HeldLock + ?Sized),
         act: Act,
+        began: WallTime,
         floor: Option<Token>,
         rejection: Option<&FenceError>,
     ) {
@@ -158,12 +161,10 @@ impl<S> Fence<S> {
             }
             (Some(error), _) => Decision::Other(error.response().reason),
             (None, Act::Claim) => Decision::Claimed,
-            (None, Act::Write) => Decision::Written(Writer {
-                lock: held.lock().clone(),
-                slot,
-                token: presented,
-                client: held.client().cloned(),
-            }),
+            (None, Act::Write) => {
+                let (lock, client) = (held.lock().clone(), held.client().cloned());
+                Decision::Written(Writer { lock, slot, token: presented, client }, began)
+            }
         };
         // All locks outside the scope are counted together, as `None`. Otherwise, callers with many different locks could make
         // the statistics grow without limit.

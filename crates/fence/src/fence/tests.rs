@@ -174,3 +174,16 @@ fn only_signed_floors_change_the_high_water_mark() {
         "a signed floor must be stored even if the current floor is unknown"
     );
 }
+
+#[test]
+fn a_pause_after_the_token_check_makes_no_write_look_late() {
+    let cluster = SigningCluster::new(1);
+    let orders = orders(&cluster);
+    let accepted_at = orders.write(&cluster.exclusive(LOCK, 34), |_| {
+        let accepted_at = crate::stats::now();
+        while crate::stats::now() == accepted_at {}
+        Ok(accepted_at)
+    });
+    let (_, writes) = orders.stats().take_rejections().accepted.pop_first().unwrap();
+    assert!(writes.first_at <= writes.last_at && writes.last_at <= accepted_at.unwrap(), "{writes:?}");
+}

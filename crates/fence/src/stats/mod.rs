@@ -80,7 +80,8 @@ type Key = (Option<LockName>, Option<ClientName>);
 #[derive(Clone, Debug)]
 pub(crate) enum Decision {
     Claimed,
-    Written(Writer),
+    /// An accepted write, and a time before the fence checked its token.
+    Written(Writer, WallTime),
     Stale(StaleHolder, Refused),
     Other(Reason),
 }
@@ -126,7 +127,11 @@ impl FenceStats {
     ///
     /// Memory use is limited, even if nobody calls this.
     pub fn take_rejections(&self) -> Rejections {
-        mem::take(&mut self.inner().unreported)
+        let mut report = mem::take(&mut self.inner().unreported);
+        for writes in report.accepted.values_mut() {
+            writes.first_at = writes.first_at.min(writes.last_at);
+        }
+        report
     }
 
     pub(crate) fn count(&self, lock: Option<&LockName>, client: Option<&ClientName>, decision: Decision) {
@@ -140,9 +145,11 @@ impl FenceStats {
         let (counts, gap) = inner.counted.entry(key).or_default();
         match decision {
             Decision::Claimed => counts.claimed += 1,
-            Decision::Written(writer) => {
+            Decision::Written(writer, began) => {
                 counts.written += 1;
-                inner.unreported.add_accepted(writer, Writes::one(now()));
+                // The write happened at some time between `began` and now, and this process may have been frozen for most of
+                // that. The cluster raises an alarm if holders overlap, so claim only the span in which this one surely wrote.
+                inner.unreported.add_accepted(writer, Writes { count: 1, first_at: now(), last_at: began });
             }
             Decision::Stale(holder, rejection) => {
                 counts.stale += 1;
@@ -166,11 +173,11 @@ impl FenceStats {
     }
 }
 
-/// Returns the current time, which is recorded with an accepted write. It is only used for display.
+/// Returns the current time, which is recorded with an accepted write. It is only used for display and alerts.
 ///
 /// The cluster can't use the time at which it receives the report instead. If this process freezes between the write and the
 /// report, a write during the lease would look as if it had happened after the lease.
-fn now() -> WallTime {
+pub(crate) fn now() -> WallTime {
     let since_1970 = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     WallTime(u64::try_from(since_1970.as_micros()).unwrap_or(u64::MAX))
 }

@@ -31,7 +31,7 @@ fn stale(client: &str, presented: u64, lowest_accepted: u64) -> Decision {
 
 fn written(token: u64) -> Decision {
     let (lock, token) = (LockName::new("a").unwrap(), Token::new(token).unwrap());
-    Decision::Written(Writer { lock, slot: Slot(0), token, client: None })
+    Decision::Written(Writer { lock, slot: Slot(0), token, client: None }, now())
 }
 
 #[test]

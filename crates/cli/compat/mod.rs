@@ -27,7 +27,7 @@ const MOVED_WORKLOADS: [(&str, &str); 5] = [
     ("scale", "cargo bench --bench cluster -- scale"),
 ];
 const MOVED_BENCH_FLAGS: &str =
-    "--rate --sessions --locks --hold --stale --signed --warmup --rounds --csv --svg --data-dir";
+    "--sessions --locks --hold --stale --signed --warmup --rounds --csv --svg --data-dir";
 
 /// Adds the earlier names of commands, flags and variables.
 pub(crate) fn add_names(program: Command) -> Command {
@@ -82,6 +82,7 @@ pub(crate) fn translate(words: &[OsString], program: &Command) -> Result<Vec<OsS
                 }
             },
             "bench" if has("contend") && name == "--sessions" => "--tasks",
+            "bench" if has("grant") && name == "--sessions" => "--connections",
             "bench" => check_bench(name).map(|()| name)?,
             _ => name,
         };

@@ -123,7 +123,7 @@ pub(crate) fn labeled(label: &str, text: &str) -> String {
 }
 
 /// Breaks text into lines of at most `width` characters. A longer word gets its own line.
-fn wrapped(text: &str, width: usize) -> String {
+pub(crate) fn wrapped(text: &str, width: usize) -> String {
     let mut lines = String::new();
     let mut column = 0;
     for word in text.split(' ') {

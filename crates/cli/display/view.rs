@@ -32,6 +32,11 @@ pub(crate) fn slot_name(lock: &str, slot: u32) -> String {
     if slot == 0 { shown(lock) } else { format!("{}[{slot}]", shown(lock)) }
 }
 
+/// Returns a number with its noun, such as `1 task` or `3 tasks`.
+pub(crate) fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
 pub(crate) fn is_held(lock: &v1::Lock) -> bool {
     lock.slots.iter().any(|slot| slot.held.is_some())
 }

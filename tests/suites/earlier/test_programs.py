@@ -16,7 +16,7 @@ from releases import assert_kept, recorded
 # What crates/migrate/README.md lists as gone. Another test checks the messages.
 BENCH = re.compile(
     r"bench (keepalive|failover|overload|soak|scale|\w+ --"
-    r"(rate|locks|hold|stale|signed|warmup|rounds|csv|svg|data-dir))|bench grant --sessions"
+    r"(locks|hold|stale|signed|warmup|rounds|csv|svg|data-dir))"
 )
 GONE_SERIES = re.compile(r'"(handed_over|taken_over|hand_over|downgrade)"')
 EARLIER_WORDS = re.compile(

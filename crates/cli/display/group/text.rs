@@ -8,6 +8,7 @@ use palisade_proto::v1;
 use super::{Group, Member};
 use crate::display::names::shown;
 use crate::display::view;
+use crate::display::view::counted;
 use crate::output::span;
 
 /// `who` has a line for each shard up to this count.
@@ -135,10 +136,6 @@ fn member_line(member: &Member, ranges_max: usize) -> String {
         waiting => format!(", waits for {waiting}"),
     };
     format!("member {}: {}{state}", shown(view::client(&member.client)), list(&member.shards, ranges_max))
-}
-
-fn counted(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Returns a short text such as `4 shards (0-2, 7)` for sorted numbers.

@@ -121,10 +121,16 @@ pub(super) fn name_of(limit: LimitName) -> &'static str {
 /// Returns what a caller can do after it has reached this limit.
 pub(super) fn advice(limit: LimitName) -> &'static str {
     match limit {
-        LimitName::Sessions => "use one session per process, close unused sessions, or raise the limit",
-        LimitName::Locks => "release unused locks, or raise the limit",
-        LimitName::AcquisitionsPerSession => "release or cancel some of them",
-        LimitName::WaitersPerLock => "try again later",
+        LimitName::Sessions => {
+            "use one session per process, close unused sessions, or raise sessions_max with `palisade admin settings`"
+        }
+        LimitName::Locks => "release unused locks, or raise locks_max with `palisade admin settings`",
+        LimitName::AcquisitionsPerSession => {
+            "release or cancel some of them, or raise acquisitions_per_session_max with `palisade admin settings`"
+        }
+        LimitName::WaitersPerLock => {
+            "try again later, or raise waiters_per_lock_max with `palisade admin settings`"
+        }
         LimitName::OutcomesPerSession => {
             "send a higher `first_incomplete`, so that old results can be forgotten"
         }

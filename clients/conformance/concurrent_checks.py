@@ -161,11 +161,7 @@ def concurrent_checks_after_a_release_are_never_current(test):
 
 
 def count_current(cluster):
-    connection = cluster.connect(0)
-    connection.request("GET", "/metrics", headers=cluster.headers())
-    metrics = connection.getresponse().read().decode()
-    connection.close()
-    return int(metrics.partition('palisade_sequencer_checks_total{result="current"} ')[2].split()[0])
+    return cluster.scrape()['palisade_sequencer_checks_total{result="current"}']
 
 
 @scenario

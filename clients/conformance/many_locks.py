@@ -10,8 +10,8 @@ import os
 import signal
 import time
 
-from cluster import CallFailed, freeze, wait_until
-from scenario import MEDIUM_TTL, Skipped, scenario
+from cluster import CallFailed, Cluster, freeze, wait_until
+from scenario import MEDIUM_TTL, SHORT_TTL, Skipped, scenario
 
 
 def call_for_each(start, items):
@@ -134,3 +134,20 @@ def pause_is_reported_to_the_cluster(test):
 
     wait_until(lambda: longest_pause() >= 2_800, "the cluster shows the pause", 20)
     actor.check(held).result()
+
+
+@scenario
+def pause_that_costs_the_lock_is_reported_once(test):
+    test.use(Cluster(size=1))
+    actor = test.actor(ttl=SHORT_TTL)
+    actor.hold(test.name)
+    freeze(actor.process)
+    time.sleep(SHORT_TTL + 1)
+    test.wait_for_expiry()
+    actor.process.send_signal(signal.SIGCONT)
+    [pause] = wait_until(lambda: test.cluster.call("list_incident_details")["pauses"], "the cluster shows the pause")
+    assert pause["lost"]["lock"] == test.name and pause["pause_ms"] > SHORT_TTL * 1000, pause
+    actor.hold(f"{test.name}/next")
+    metrics = test.cluster.scrape()
+    beyond_ttl = metrics["palisade_holder_pause_ttl_ratio_count"] - metrics['palisade_holder_pause_ttl_ratio_bucket{le="1.0"}']
+    assert (metrics["palisade_holder_pause_losses_total"], beyond_ttl) == (1, 1), metrics

@@ -121,6 +121,8 @@ func (l *Lock) Unlock() (err error) {
 		runtime.SetFinalizer(l, nil)
 		if err = l.beginRelease(); err == nil {
 			err = l.awaitRelease()
+		} else {
+			l.session.awaitPauseReport()
 		}
 	})
 	return err

@@ -29,6 +29,8 @@ type news struct {
 	// pause is the longest pause of the process that no renewal has reported. pauseText describes a long one.
 	pause     time.Duration
 	pauseText string
+	// pauseReported is nil until a pause costs the locks. It is closed when nobody needs to wait for the report any longer.
+	pauseReported <-chan struct{}
 }
 
 // onTick checks the lease, and starts a renewal if one is due. It returns false once the session is over.
@@ -65,6 +67,7 @@ func (s *session) checkAtLocked(at instant) time.Duration {
 		reason := "it wasn't renewed in time, because no node responded"
 		if s.pauseText != "" {
 			reason = "it wasn't renewed in time, because " + s.pauseText
+			s.reportPauseLocked()
 		} else if s.failure != nil {
 			reason = fmt.Sprintf("it wasn't renewed in time (%s: %s)", s.failure.Name, s.failure.Detail)
 		}

@@ -19,7 +19,8 @@ const STREAM_ONLY_MESSAGES: [&str; 6] =
     ["ClientFrame", "ServerFrame", "Request", "Response", "Item", "Event"];
 
 /// Calls that an implementation of their service may leave out. So one that was written for an earlier release still compiles.
-const OPTIONAL_RPCS: [&str; 5] = ["Batch", "Poll", "ListRuns", "ListJobs", "CheckSequencer"];
+const OPTIONAL_RPCS: [&str; 6] =
+    ["Batch", "Poll", "ListRuns", "ListJobs", "CheckSequencer", "ListIncidentDetails"];
 
 /// Fields that contain a secret.
 const SECRET_FIELDS: [&str; 3] = ["key", "access_token", "sequencer"];

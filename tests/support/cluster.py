@@ -238,6 +238,13 @@ class Cluster:
             time.sleep(0.1)
         raise RuntimeError("no node is running")
 
+    def scrape(self, node=0):
+        """Returns the value of each series in a node's metrics, as root sees them."""
+        with contextlib.closing(self.connect(node)) as connection:
+            connection.request("GET", "/metrics", headers=self.headers())
+            lines = connection.getresponse().read().decode().splitlines()
+        return {series: float(value) for series, _, value in (line.rpartition(" ") for line in lines if not line.startswith("#"))}
+
     def lock(self, name):
         """Returns the state of a lock."""
         return self.call("get_lock", lock=name)["lock"]

@@ -83,6 +83,7 @@ export class Lock {
     // The request is sent after this has run the signal's listeners, which tell the work to stop.
     this.#acquisition.controller?.abort(this.#reason());
     const error = await this.#unlocking;
+    if (!isHeld) await this.#acquisition.session.poller.pauseReport;
     if (error) throw error;
   }
 

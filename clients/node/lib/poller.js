@@ -9,6 +9,8 @@ import { between, describePause, Lease, now } from "./lease.js";
 /** @import { Added } from "./acquisition.js" */
 /** @import { Limits, Session, Success } from "./types.d.ts" */
 
+/** The limits for reporting a pause. `unlock` waits for the report, because a stale holder usually exits next. */
+const PAUSE_REPORT = { hedgeDelay: 250, timeout: 1_000 };
 /** The time between two checks of the lease. A later check shows that the process was paused. */
 const TICK_MS = 100;
 /** The longest TTL that gets a standby connection. Longer leases leave enough time for a handshake. */
@@ -36,6 +38,8 @@ export class Poller {
    * @type {{ time: number, text?: string }}
    */
   #pause = { time: 0 };
+  /** Only set if a pause has cost the session its locks. @type {Promise<unknown> | undefined} */
+  pauseReport;
 
   /** @param {Session} session */
   constructor(session) {
@@ -68,6 +72,7 @@ export class Poller {
       const detail = session.failure && !this.#pause.text
         ? `it wasn't renewed in time (${session.failure.code}: ${session.failure.detail})`
         : `it wasn't renewed in time, because ${this.#pause.text ?? "no node responded"}`;
+      if (this.#pause.text) this.pauseReport = this.#reportPause();
       session.abandon(lostLock(detail));
     }
     return remaining;
@@ -94,6 +99,13 @@ export class Poller {
       await this.#poll({ wait_ms: pollWait(ttl) }, { hedgeDelay: pollHedgeDelay(ttl), isPoll: true });
     }
     this.#isPolling = false;
+  }
+
+  /** Tells the cluster about the pause that has cost the session's locks. With `wait_ms`, the poll renews nothing. */
+  #reportPause() {
+    const { cluster, key } = this.#session;
+    const report = { key, wait_ms: 1, remaining_ms: 0, pause_ms: Math.round(this.#pause.time) };
+    return cluster.call("poll", JSON.stringify(report), PAUSE_REPORT);
   }
 
   #tick() {

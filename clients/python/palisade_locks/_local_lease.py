@@ -39,6 +39,11 @@ class LocalLease:
             if self.pause == reported and not self._has_ended:
                 self.pause, self._pause_text = 0.0, ""
 
+    @property
+    def was_paused(self) -> bool:
+        """Whether the process had a pause that is long enough to explain the end of the lease."""
+        return bool(self._pause_text)
+
     def explain_end(self) -> str:
         """Returns why the lease wasn't renewed, as a suffix for a message."""
         if self._pause_text:

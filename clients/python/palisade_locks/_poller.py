@@ -1,6 +1,7 @@
 """Renews the lease of a session, and waits for its later grants. Both use the call `poll`."""
 
 import asyncio
+import contextlib
 import json
 
 from ._errors import LockLost, PalisadeError
@@ -9,6 +10,8 @@ from ._nodes import Call
 from ._request import Owner
 from ._rules import poll_wait
 from ._standby import STANDBY_TTL_MAX, keep_standby
+
+PAUSE_REPORT_SECONDS = 2
 
 
 class Poller:
@@ -34,6 +37,14 @@ class Poller:
         for task in (self._renewing, self._waiting, self._standby):
             if task:
                 task.cancel()
+
+    async def report_pause(self) -> None:
+        """Tells the cluster about the pause that has cost the session's locks. With `wait_ms`, the poll renews nothing."""
+        session = self._session
+        report = {"key": session.key, "wait_ms": 1, "remaining_ms": 0, "pause_ms": round(session.lease.pause * 1000)}
+        # The usual response is that the session has expired.
+        with contextlib.suppress(PalisadeError):
+            await session.nodes.ask("poll", report, patience=PAUSE_REPORT_SECONDS)
 
     async def _renew(self) -> None:
         lease = self._session.lease
@@ -65,6 +76,7 @@ class Poller:
             if response.action != "done":
                 raise response.error()
         except LockLost as loss:
+            session.check()
             session.abandon(loss)
             return False
         except PalisadeError as error:

@@ -102,6 +102,8 @@ class Session:
         remaining = self.lease.remaining()
         if not remaining and self._holds and not self.is_over:
             self.abandon(LockLost("NOT_RENEWED", f"could not renew it in time{self.lease.explain_end()}", STOP_ADVICE))
+            if self.lease.was_paused:
+                self.engine.finish_before_exit(self._poller.report_pause())
         return remaining
 
     def abandon(self, reason: LockLost) -> None:

@@ -1,4 +1,4 @@
-//! `palisade incidents`: holds that were lost instead of released, and late writes that resources rejected.
+//! `palisade incidents`: holds that were lost instead of released, and the late writes and repeated jobs that followed.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -20,7 +20,7 @@ use crate::cluster::endpoints::connect;
 use crate::display::columns::Columns;
 use crate::display::group::{group_of, shard_list};
 use crate::display::names::shown;
-use crate::display::view;
+use crate::display::{incident_details, view};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::{Output, span};
@@ -29,7 +29,8 @@ use crate::output::{Output, span};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 An incident is recorded when a holder loses its lock instead of releasing it, which means it may have kept working. Unless \
-the resource checks fencing tokens, that holder's late writes can overwrite the next holder's data.")]
+the resource checks fencing tokens, that holder's late writes can overwrite the next holder's data. Late writes that a \
+resource reports as accepted are listed first.")]
 pub(crate) struct IncidentsArgs {
     /// Show only locks with this prefix
     #[arg(default_value = "", hide_default_value = true)]
@@ -72,6 +73,8 @@ struct Document {
     page: v1::ListIncidentsResponse,
     /// Only the first page lists rejected writes. `None` on later pages and with `--backup`.
     rejections: Option<v1::ListRejectionsResponse>,
+    /// Like `rejections`, and also `None` if the nodes are too old.
+    details: Option<v1::ListIncidentDetailsResponse>,
 }
 
 pub(crate) async fn run(globals: &Globals, arguments: &IncidentsArgs) -> Result<Exit, Failure> {
@@ -81,21 +84,23 @@ pub(crate) async fn run(globals: &Globals, arguments: &IncidentsArgs) -> Result<
     let request = v1::ListIncidentsRequest { prefix: prefix.clone(), since_us, limit, before };
     let document = if let Some(path) = &arguments.backup {
         let query = watch::list_incidents(&request).map_err(|error| Failure::new(Exit::USAGE, error))?;
-        Document { page: queries::incidents(path, &query)?, rejections: None }
+        Document { page: queries::incidents(path, &query)?, rejections: None, details: None }
     } else {
         let client = connect(globals).await?;
         let page = match globals.output {
             Format::Table => read_whole_incidents(&client, request).await?,
             Format::Json => client.list_incidents(request).await?,
         };
-        let rejections = if before == 0 {
-            Some(client.list_rejections(v1::ListRejectionsRequest { prefix, since_us, limit }).await?)
-        } else {
-            None
-        };
-        Document { page, rejections }
+        let mut document = Document { page, rejections: None, details: None };
+        if before == 0 {
+            let request = v1::ListIncidentDetailsRequest { prefix: prefix.clone(), since_us, limit };
+            document.details = incident_details::read(&client, request).await?;
+            document.rejections =
+                Some(client.list_rejections(v1::ListRejectionsRequest { prefix, since_us, limit }).await?);
+        }
+        document
     };
-    Output::new(globals).print(|_| lines(&document), &document)?;
+    Output::new(globals).print(|output| lines(&document, output), &document)?;
     Ok(Exit::OK)
 }
 
@@ -153,13 +158,19 @@ fn joint_row(incidents: &[v1::Incident]) -> Option<[String; 7]> {
     Some([lock, "several".to_owned(), holder, ended, at, "–".to_owned(), next])
 }
 
-fn lines(document: &Document) -> String {
+fn lines(document: &Document, output: Output) -> String {
     let page = &document.page;
     let mut text = INCIDENTS.table(page.incidents.chunk_by(is_same_loss).filter_map(joint_row));
     text.push_str(&next_page(page.more, page.incidents.last().and_then(|incident| incident.lost.as_ref())));
     text.push_str(&deleted_note("lost holds", page.known_after));
     text.push_str(&document.rejections.as_ref().map(rejections).unwrap_or_default());
-    text
+    match &document.details {
+        Some(details) => incident_details::around(text, details, output),
+        None if document.rejections.is_some() => {
+            text + "\n\nWhether a resource accepted a late write is unknown, because the nodes are older than this command."
+        }
+        None => text,
+    }
 }
 
 fn row(incident: &v1::Incident) -> Option<[String; 7]> {

@@ -13,6 +13,7 @@ use super::history::{GAP, first_in_gap};
 use crate::args::Globals;
 use crate::cluster::endpoints::connect;
 use crate::display::group::{Group, Subject};
+use crate::display::incident_details::late_writes_of;
 use crate::display::names::shown;
 use crate::display::{columns, runs, view};
 use crate::exit::Exit;
@@ -44,7 +45,9 @@ pub(crate) async fn run(globals: &Globals, arguments: &WhyArgs) -> Result<Exit, 
             let why = group.sentences();
             let lock = lock.unwrap_or_else(|| group.shards.clone());
             let document = json!({ "why": why, "lock": lock, "history": history, "group": group });
-            Output::new(globals).print(|_| text(why, group.details()), &document)?;
+            let output = Output::new(globals);
+            let damage = late_writes_of(&client, &group.shards.name, output).await?;
+            output.print(|_| damage + &text(why, group.details()), &document)?;
             Ok(exit(&group.shards))
         }
     }
@@ -71,7 +74,9 @@ async fn explain_lock(
         details.insert(0, title.to_owned());
     }
     let document = json!({ "why": why, "lock": lock, "history": history, "group": group, "job": job });
-    Output::new(globals).print(|_| text(why, details), &document)?;
+    let output = Output::new(globals);
+    let damage = late_writes_of(client, name.as_str(), output).await?;
+    output.print(|_| damage + &text(why, details), &document)?;
     Ok(exit(lock))
 }
 

@@ -172,6 +172,7 @@ fn top(new: &Value) -> Result<Value> {
 
 fn audit(mut new: Value) -> Result<Value> {
     let rejections = new.as_object_mut().and_then(|fields| fields.remove("rejections")).unwrap_or_default();
+    new.as_object_mut().and_then(|fields| fields.remove("details"));
     let mut old = compat::audit(&read(&new)?);
     old["late_writers"] = read::<Option<_>>(&rejections)?.as_ref().map(compat::rejections).into();
     Ok(old)

@@ -3,6 +3,7 @@
 pub(crate) mod columns;
 pub(crate) mod confirm;
 pub(crate) mod group;
+pub(crate) mod incident_details;
 pub(crate) mod names;
 pub(crate) mod repeat;
 pub(crate) mod runs;

@@ -91,6 +91,18 @@ impl Client {
     ) -> Result<v1::ListWritesResponse, CallError> {
         call!(self, ListWrites, request)
     }
+
+    /// Lists the late writes that resources have accepted, the jobs that ran twice for a key, and the pauses that cost a lock.
+    ///
+    /// # Errors
+    ///
+    /// See [`CallError`]. Nodes of version 0.3.0 and earlier refuse the request.
+    pub async fn list_incident_details(
+        &self,
+        request: v1::ListIncidentDetailsRequest,
+    ) -> Result<v1::ListIncidentDetailsResponse, CallError> {
+        call!(self, ListIncidentDetails, request)
+    }
 }
 
 async fn run(client: Client, resource: ResourceName, take: impl Fn() -> Rejections + Send) {

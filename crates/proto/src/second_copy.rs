@@ -47,6 +47,7 @@ impl SecondCopy {
             | Op::ListIncidents(_)
             | Op::ListRuns(_)
             | Op::ListJobs(_)
+            | Op::ListIncidentDetails(_)
             | Op::Check(_)
             | Op::ConfirmFloor(_)
             | Op::ReportRejections(_)

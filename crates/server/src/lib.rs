@@ -49,6 +49,7 @@ mod port;
 mod process_health;
 mod rates;
 mod rejections;
+mod repeats;
 mod restart;
 mod shares;
 mod signer;

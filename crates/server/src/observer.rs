@@ -95,6 +95,7 @@ impl Observer for ApplyObserver {
             {
                 coordinator.metrics.session_expirations_with_locks.inc();
             }
+            coordinator.metrics.count_repeated_run(event, table);
             notify_client(coordinator, event, index, table);
         }
     }

@@ -2,7 +2,7 @@
 //! throttling, and how close their leases came to the end. Reads of locks and sessions, and the metrics, show these reports. No
 //! decision depends on them, and a new leader starts without any.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use palisade_core::ids::{Millis, SessionId};
@@ -11,6 +11,9 @@ use palisade_proto::v1;
 use parking_lot::Mutex;
 
 use crate::metrics::Metrics;
+
+/// Maximum number of remembered sessions whose holders have come back after losing their locks.
+const LOSSES_MAX: usize = 10_000;
 
 /// The part of a report that concerns one renewed session.
 pub(crate) struct SessionReport {
@@ -32,6 +35,16 @@ struct HealthSummary {
 #[derive(Default)]
 pub(crate) struct ProcessHealth {
     sessions: Mutex<BTreeMap<SessionId, HealthSummary>>,
+    losses: Mutex<Losses>,
+}
+
+/// The sessions whose holders have come back after losing their locks. Clients retry their reports, and each must count once.
+#[derive(Default)]
+struct Losses {
+    /// The pause that caused each loss. `None` if the holder reported no such pause.
+    pauses: BTreeMap<SessionId, Option<Duration>>,
+    /// The same sessions, the oldest report first.
+    order: VecDeque<SessionId>,
 }
 
 impl ProcessHealth {
@@ -74,7 +87,33 @@ impl ProcessHealth {
         self.sessions.lock().remove(&session).is_some_and(|summary| summary.health.working)
     }
 
+    pub(crate) fn has_reported_loss(&self, session: SessionId) -> bool {
+        self.losses.lock().pauses.contains_key(&session)
+    }
+
+    pub(crate) fn has_reported_pause(&self, session: SessionId) -> bool {
+        self.losses.lock().pauses.get(&session).is_some_and(Option::is_some)
+    }
+
+    pub(crate) fn add_loss(&self, session: SessionId, pause: Option<Duration>) {
+        let mut losses = self.losses.lock();
+        if losses.pauses.insert(session, pause).is_none() {
+            losses.order.push_back(session);
+        }
+        if losses.order.len() > LOSSES_MAX
+            && let Some(oldest) = losses.order.pop_front()
+        {
+            losses.pauses.remove(&oldest);
+        }
+    }
+
+    /// Returns the pauses that have cost a session its locks.
+    pub(crate) fn costly_pauses(&self) -> BTreeMap<SessionId, Duration> {
+        self.losses.lock().pauses.iter().filter_map(|(session, pause)| Some((*session, (*pause)?))).collect()
+    }
+
     pub(crate) fn clear(&self) {
+        *self.losses.lock() = Losses::default();
         self.sessions.lock().clear();
     }
 }

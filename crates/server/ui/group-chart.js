@@ -3,6 +3,7 @@
 
 import { column, h, named, table } from './dom.js';
 import { clock, day, duration, LOSSES, number, plural } from './format.js';
+import { shown } from './names.js';
 import { ranges } from './group.js';
 
 /** The number of colors in timeline.css. With more owners, they repeat, and the names tell the owners apart. */
@@ -100,7 +101,7 @@ function bars(shard, { range, x, pixels, colorOf }) {
       { ...box(hold.from, hold.to), class: colorOf(hold.client) },
       h('svg:title', describe(hold)),
       h('svg:rect', { width: '100%', height: '100%' }),
-      h('svg:text', { x: 5, y: '50%' }, fitted(hold.client, letters)),
+      h('svg:text', { x: 5, y: '50%' }, fitted(shown(hold.client), letters)),
       hold.isLost && hold.to <= range.to && h('svg:line', { class: 'lost', x1: '100%', x2: '100%', y2: '100%' }),
     );
   }
@@ -123,7 +124,7 @@ function fitted(name, max) {
 }
 
 function describe({ client, from, to, ended, isLost }) {
-  const start = `${client || 'an unnamed client'} from ${clock(from)}`;
+  const start = `${shown(client) || 'an unnamed client'} from ${clock(from)}`;
   if (!ended) return `${start} until now`;
   return `${start} for ${duration(to - from)}, until ${isLost ? LOSSES[ended] : 'it released the shard'}`;
 }

@@ -16,13 +16,16 @@ const RELEASED_END = 'This holder then released the lock.';
 const FORGOTTEN_END = 'The cluster no longer has a record of how that hold ended.';
 
 /**
- * Returns the incident of the hold with this ID, or else the latest one, or null. It searches `shown`, the spans in the
- * visible time range. The details come from `allSpans`, so that zooming doesn't change them.
+ * Returns the incident of the hold with this ID, or else the latest one with an accepted late write, or else the latest
+ * one, or null. It searches `shown`, the spans in the visible time range.
+ * The details come from `allSpans`, so that zooming doesn't change them.
  */
 export function findIncident(allSpans, shown, id) {
   const writers = new Set(shown.late.map((write) => write.hold));
   const candidates = shown.holds.filter((hold) => (hold.isLost && hold.to <= shown.to) || writers.has(hold));
-  const hold = candidates.find((candidate) => candidate.id === id) ?? candidates.sort((a, b) => b.to - a.to)[0];
+  const harmful = new Set(shown.late.filter(({ isRejected }) => !isRejected).map((write) => write.hold));
+  candidates.sort((a, b) => harmful.has(b) - harmful.has(a) || b.to - a.to);
+  const hold = candidates.find((candidate) => candidate.id === id) ?? candidates[0];
   if (!hold) return null;
   const late = allSpans.late.filter((write) => write.hold === hold);
   const next = successorOf(hold, allSpans.holds);

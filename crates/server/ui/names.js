@@ -1,7 +1,10 @@
-// Shows lock names so that two different ones never look equal. The program has the same rules in `display/names.rs`.
+// Shows users' text so that two different names never look equal. The program has the same rules in `display/names.rs`.
 
 /** Cyrillic and Greek letters that look like Latin ones. */
 const LOOK_LATIN = 'аеорсухіјѕԁԛԝһАВЕКМНОРСТУХІЈЅοινΑΒΕΖΗΙΚΜΝΟΡΤΥΧ';
+
+/** Names can't contain these characters, but keys and metadata can. They are invisible, or reorder the text. */
+const INVISIBLE = /(?! )[\p{C}\p{Z}\p{Default_Ignorable_Code_Point}]/u;
 
 const isAscii = (text) => /^[ -~]*$/.test(text);
 const hasTwin = (word) => !isAscii(word) && [...word].every((letter) => isAscii(letter) || LOOK_LATIN.includes(letter));
@@ -15,7 +18,7 @@ function escaped(letter) {
 /** Returns the name as it is, or else in quotes, as a shell such as bash reads it. */
 export function shown(name) {
   const isPlain = name.trim() === name && !/^['$]| {2}/.test(name) && name.normalize('NFKC') === name;
-  if (isPlain && !name.split(/\P{Alphabetic}/u).some(hasTwin)) return name;
+  if (isPlain && !INVISIBLE.test(name) && !name.split(/\P{Alphabetic}/u).some(hasTwin)) return name;
   if (isAscii(name) && !/'| {2}/.test(name)) return `'${name}'`;
   return `$'${name.replace(/['\\]|[^ -~]/gu, escaped).replaceAll('  ', ' \\x20')}'`;
 }

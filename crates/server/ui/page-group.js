@@ -19,7 +19,7 @@ const INCIDENTS_MAX = 10;
 const DEFAULT_MINUTES = 60;
 const PERIODS = { 5: '5 minutes', 60: '1 hour', 1440: '24 hours', 10080: '7 days' };
 
-export const title = (query) => query.get('name') ?? 'Group';
+export const title = (query) => shown(query.get('name') ?? 'Group');
 
 export function open(page) {
   const name = page.query.get('name') ?? '';
@@ -43,7 +43,8 @@ function view(state, query, width) {
   if (!data.shards.length) return [h('h1', named(name || 'Group')), lead('No group with this name was found.')];
   // The members get their colors first, so that these differ even if there were many earlier owners.
   const members = memberTable(data, colorOf);
-  const incidents = incidentItems(data.incidents, moment).slice(0, INCIDENTS_MAX);
+  const { harmful, others } = incidentItems(data.incidents, moment);
+  const incidents = [...harmful, ...others].slice(0, INCIDENTS_MAX);
   return [
     header(name, data),
     owners(state, query, width),
@@ -74,7 +75,7 @@ function header(name, { shards, members }) {
   const size = [' has ', counted(shards, 'shard'), ' and ', counted(members, 'member')];
   return h(
     'header',
-    h('h1', { class: 'answer' }, h('b', named(shown(name))), size),
+    h('h1', { class: 'answer' }, h('b', named(name)), size),
     lead(unowned ? `${number(shards.length - unowned)} of the shards have an owner.` : 'Every shard has an owner.'),
     problems.length > 0 && h('ul', { class: 'problems' }, problems.map(item)),
   );

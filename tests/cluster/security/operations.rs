@@ -123,6 +123,7 @@ async fn check_leader_operations(matrix: &mut Matrix, session: u64) {
         GetHistory, OBSERVE, { "lock": lock };
         ListRuns, OBSERVE, { "lock": lock };
         ListJobs, "observe acquire foreign", {};
+        ListIncidentDetails, "observe acquire foreign", {};
         ListIncidents, OBSERVE, { "prefix": "orders" };
         ListRejections, OBSERVE, { "prefix": "orders" };
         ListWrites, OBSERVE, { "lock": lock };

@@ -245,4 +245,9 @@ REPORT_ONLY = [
     with_postgres("fence protect orders --lock billing --yes"),
 ]
 
-STEPS = SETUP + READS + CHANGES + BUCKETS + POSTGRES + JOBS + HANDOVER + REPORT_ONLY
+MEASURING = [
+    get("/v1/list_incident_details?prefix=&since_us=1&limit=5"),
+    read("bench check --tasks 2 --duration 200ms --rate 100 --connections 3 --unique-names"),
+]
+
+STEPS = SETUP + READS + CHANGES + BUCKETS + POSTGRES + JOBS + HANDOVER + REPORT_ONLY + MEASURING

@@ -46,6 +46,15 @@ class Names(ConsoleTest):
         self.tab.load(lock_page("cafe\u0301"))
         self.tab.sees(r"$'cafe\u0301' is held by first")
 
+    def test_clients_and_keys_that_look_equal_are_shown_differently(self):
+        scenes.hold(self.cluster, "twins", "w\u043erker")
+        self.tab.open(lock_page("twins"))
+        for place in ("h1", ".timeline", ".events"):
+            self.tab.sees(r"$'w\u043erker'", place)
+        self.cluster.run("lock", "billing", "--once", "may\u200b", "true")
+        self.tab.load(lock_page("billing"))
+        self.tab.sees(r"The job for $'may\u200b'")
+
 
 class Failures(ConsoleTest):
     # Each node keeps only the last 16 lock events for watches that reconnect.

@@ -110,4 +110,4 @@ def test_list_and_metrics_have_only_jobs_that_the_caller_may_observe(shell):
     with contextlib.closing(shell.cluster.connect(0)) as connection:
         connection.request("GET", "/metrics", headers=shell.cluster.headers(token))
         series = re.findall(r"\{lock=.*", connection.getresponse().read().decode())
-    assert series == [rf'{{lock="{shell.lock}/own/\"a\\"}} 0']
+    assert series == [rf'{{lock="{shell.lock}/own/\"a\\"}} {value}' for value in (0, 1)], "no success, and failed"

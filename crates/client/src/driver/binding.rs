@@ -203,6 +203,7 @@ impl Driver {
     /// Ends a session, and everything that waits or holds in it.
     pub(super) fn lose(&mut self, session: u64, reason: LostReason) {
         let Some(record) = self.sessions.remove(&session) else { return };
+        self.report_costly_pause(session, &record);
         record.lose(reason);
         tracing::info!(session, %reason, "session has ended");
     }

@@ -14,7 +14,8 @@ use crate::error::{AcquireError, CallError, LostReason, OpenError};
 impl Driver {
     pub(super) fn has_ended(&self) -> bool {
         let Some(end_at) = self.end_at else { return false };
-        (self.sessions.is_empty() && self.openings.is_empty()) || Instant::now() >= end_at
+        let is_idle = self.sessions.is_empty() && self.openings.is_empty() && self.pause_report.is_none();
+        is_idle || Instant::now() >= end_at
     }
 
     /// Makes the task end when all sessions are closed, and at `deadline` at the latest.

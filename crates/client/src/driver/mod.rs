@@ -28,6 +28,7 @@ mod held;
 mod leader_probe;
 mod link;
 mod opening;
+mod pause_report;
 mod process_health;
 mod record;
 mod releases;
@@ -54,6 +55,7 @@ use crate::pause::Pauses;
 
 use self::leader_probe::LeaderProbe;
 use self::link::{Link, LinkEvent, Route};
+use self::pause_report::PauseReport;
 use self::process_health::ProcessHealth;
 use self::record::{Opening, SessionRecord};
 use self::request_queue::RequestQueue;
@@ -122,6 +124,7 @@ pub(crate) struct Driver {
     /// Detects that this process was frozen, because a tick came late.
     pub(crate) pauses: Arc<Pauses>,
     health: ProcessHealth,
+    pause_report: Option<PauseReport>,
     /// Set if the client has to leave the current stream.
     reconnect: Option<Reconnect>,
     /// When the task ends, even if sessions are still open. `None` unless the client is being closed.
@@ -180,6 +183,7 @@ impl Driver {
             jitter,
             last_error: "the client has not reached a node yet".to_owned(),
             health,
+            pause_report: None,
             reconnect: None,
             end_at: None,
             shutdowns: Vec::new(),

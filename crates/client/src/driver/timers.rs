@@ -46,18 +46,7 @@ impl Driver {
                 "this process was paused; if that takes longer than the TTL, it loses its locks"
             );
         }
-        for (session, record) in self.sessions.extract_if(.., |_, record| record.shared.lose_if_lease_ended())
-        {
-            // The program's logger can block, so tell the holder first.
-            let reason = lost_reason(&record.shared);
-            record.lose(reason);
-            match reason {
-                LostReason::LeaseEnded => {
-                    tracing::warn!(session, "a lock is lost: its lease was not renewed in time")
-                }
-                _ => tracing::warn!(session, "a lock is lost: its maximum hold time has passed"),
-            }
-        }
+        self.lose_ended_leases();
         self.forget_abandoned_sessions(now);
         let (mut is_renewal_due, mut is_waiting) = (false, false);
         for record in self.sessions.values_mut() {
@@ -70,13 +59,31 @@ impl Driver {
             let silence = PING_AFTER.mul_f64(1.0 + self.jitter / 2.0);
             self.ping_wanted = instant >= self.last_received + silence;
         }
-        self.renew_wanted |= is_renewal_due || self.ping_wanted;
+        self.pause_report.take_if(|report| instant >= report.deadline);
+        self.renew_wanted |= is_renewal_due || self.ping_wanted || (is_up && self.is_pause_report_due());
         self.queue.resume_paused(instant);
         self.time_out_openings(instant);
         self.time_out_callers(instant);
         self.remove_unwanted_requests(instant);
         if is_up {
             self.check_stream_health(instant);
+        }
+    }
+
+    fn lose_ended_leases(&mut self) {
+        let ended: Vec<_> =
+            self.sessions.extract_if(.., |_, record| record.shared.lose_if_lease_ended()).collect();
+        for (session, record) in ended {
+            self.report_costly_pause(session, &record);
+            // The program's logger can block, so tell the holder first.
+            let reason = lost_reason(&record.shared);
+            record.lose(reason);
+            match reason {
+                LostReason::LeaseEnded => {
+                    tracing::warn!(session, "a lock is lost: its lease was not renewed in time")
+                }
+                _ => tracing::warn!(session, "a lock is lost: its maximum hold time has passed"),
+            }
         }
     }
 
@@ -116,12 +123,13 @@ impl Driver {
             timeout = timeout.min(interval);
             record.next_renew = sent + randomize(interval, random ^ *session);
         }
-        if sessions.is_empty() && !is_ping {
+        let reports_pause = self.is_pause_report_due();
+        if sessions.is_empty() && !is_ping && !reports_pause {
             return None;
         }
         self.next_renewal += 1;
         // The health of the process is reported for sessions, so a ping has no report.
-        let report = if sessions.is_empty() { None } else { Some(self.health.take()) };
+        let report = (!sessions.is_empty() || reports_pause).then(|| self.health.take());
         let renewal = Renewal {
             sent,
             deadline: Instant::now() + timeout.max(RENEWAL_TIMEOUT_MIN),
@@ -129,7 +137,10 @@ impl Driver {
             report: report.clone().unwrap_or_default(),
         };
         self.renewals.insert(number, renewal);
-        let health = report.map(|report| v1::ProcessHealthReport { working, remaining_ms, ..report });
+        let mut health = report.map(|report| v1::ProcessHealthReport { working, remaining_ms, ..report });
+        if reports_pause && let Some((report, health)) = self.pause_report.as_mut().zip(health.as_mut()) {
+            report.add_to(health, number);
+        }
         Some(v1::RenewSessions { number, sessions, health })
     }
 
@@ -149,6 +160,7 @@ impl Driver {
             return;
         }
         self.route.record_success();
+        self.pause_report.take_if(|report| report.sent_in == Some(renewed.number));
         let instant = Instant::now();
         let mut not_renewed = BTreeSet::new();
         for ended in renewed.ended {

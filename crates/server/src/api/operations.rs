@@ -136,6 +136,10 @@ operations! {
             access: To(Observe, One(&m.lock)), load: Always, limit: Calls, stalled: Refused, large_read: true,
             run: call.list_runs(m),
         }
+        list_incident_details: ListIncidentDetails(call, m: ListIncidentDetailsRequest) -> ListIncidentDetailsResponse {
+            access: To(Observe, Filtered(&m.prefix)), load: Always, limit: Calls, stalled: Refused, large_read: true,
+            run: call.list_incident_details(m),
+        }
         list_jobs: ListJobs(call, m: ListJobsRequest) -> ListJobsResponse {
             access: To(Observe, Filtered("")), load: Always, limit: Calls, stalled: Refused, large_read: true,
             run: call.list_jobs(m),

@@ -40,7 +40,8 @@ pub(super) async fn poll(
         let text = format!("wait_ms must be at most {WAIT_MS_MAX}, but is {}", request.wait_ms);
         return Err(error::bad_argument(text));
     }
-    let response = if request.wait_ms == 0 || wait_for_news(api, caller, &request).await? {
+    let is_report = Coordinator::costly_pause_in(&request).is_some();
+    let response = if request.wait_ms == 0 || wait_for_news(api, caller, &request).await? || is_report {
         ask_leader(api, caller, request).await?
     } else {
         v1::PollResponse { index: request.after, ..v1::PollResponse::default() }

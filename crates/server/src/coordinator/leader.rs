@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use palisade_core::history::History;
 use palisade_core::ids::{LogIndex, Principal, SessionId, Term};
 use palisade_core::reports::Reports;
 use palisade_core::table::LockTable;
@@ -145,7 +146,7 @@ impl Coordinator {
             let mine = lease.node == self.node && lease.nonce == self.nonce && lease.term == term;
             mine.then(|| {
                 self.leader.clock.lock().lead(now, lease.epoch, table);
-                self.leader.rejections.reset(table.reports().clone(), &self.metrics);
+                self.leader.rejections.reset(table.reports().clone(), table.history(), &self.metrics);
                 self.leader.token_base.store(table.header().token_base.get(), Ordering::Relaxed);
                 *self.leader.member_progress.lock() = Progress::new(lease.epoch);
                 let serving = Serving { term, epoch: lease.epoch };
@@ -169,7 +170,7 @@ impl Coordinator {
         self.leader.event_routes.clear();
         self.leader.process_health.clear();
         self.leader.last_seen.lock().clear();
-        self.leader.rejections.reset(Reports::default(), &self.metrics);
+        self.leader.rejections.reset(Reports::default(), &History::default(), &self.metrics);
     }
 
     /// Remembers a stream, so that its open requests fail if the quorum is lost.

@@ -11,7 +11,7 @@ use crate::error;
 use crate::shares::Counted;
 
 /// Maximum size of a page as protobuf, unless its first element alone is larger.
-const PAGE_BYTES_MAX: usize = 256 << 10;
+pub(super) const PAGE_BYTES_MAX: usize = 256 << 10;
 /// The bytes that are reserved for the other fields of a page, and for the protobuf tag and length of each element.
 const PAGE_HEAD_BYTES: usize = 256;
 const ELEMENT_HEAD_BYTES: usize = 4;

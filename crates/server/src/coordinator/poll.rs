@@ -26,6 +26,11 @@ impl Call<'_> {
             return self.renew_with_news(request);
         }
         let coordinator = self.coordinator;
+        if let Some(pause) = Coordinator::costly_pause_in(request)
+            && coordinator.record_costly_pause(self.stream, self.session, pause)
+        {
+            coordinator.metrics.holder_pause.observe(pause.as_secs_f64());
+        }
         let news = coordinator.read_for(self.stream, |table| {
             coordinator.news_of(self.stream, table, self.session, request.after)
         });
@@ -37,6 +42,12 @@ impl Call<'_> {
 }
 
 impl Coordinator {
+    /// Returns the pause with which a poll explains the end of its client's local lease.
+    pub(crate) fn costly_pause_in(request: &v1::PollRequest) -> Option<Duration> {
+        (request.pause_ms > 0 && request.remaining_ms == Some(0))
+            .then(|| Duration::from_millis(request.pause_ms))
+    }
+
     /// Returns the news of a session after the public index `after`. Call it only for a response to the session's client.
     pub(super) fn news_of(
         &self,

@@ -52,7 +52,8 @@ impl Call<'_> {
             Err(bad) => return self.fail(bad),
         };
         let now = Now { moment: self.coordinator.host.clock.now(), wall: self.coordinator.wall_time() };
-        self.coordinator.leader.rejections.report(now, report, &self.coordinator.metrics);
+        let Coordinator { replica, leader, metrics, .. } = &**self.coordinator;
+        replica.read(|table| leader.rejections.report(now, report, table.history(), metrics));
         self.answer(response::Result::ReportRejections(v1::ReportRejectionsResponse {}))
     }
 

@@ -8,7 +8,6 @@
 //! A keepalive arrives in one of two forms. A frame (one message of a client stream) can have a keepalive for many sessions.
 //! The requests `keep_alive` and `poll`, which unary calls use, renew only the session of their caller.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,7 +27,6 @@ use super::{Call, ClientStream, Coordinator, Serving};
 use crate::error;
 use crate::leadership_checks::Urgency;
 use crate::lease::{PendingActivity, Proof};
-use crate::process_health::SessionReport;
 
 /// Maximum number of sessions in one keepalive.
 const SESSIONS_MAX: usize = 65_536;
@@ -146,9 +144,7 @@ impl Coordinator {
         }
         // Without a report of the client's pauses, the metric uses the time by which the keepalive is late as an estimate.
         let unreported = request.filter(|_| renew.health.is_none());
-        if let Some(late) =
-            unreported.and_then(|unary| self.leader.clock.lock().lateness(unary.session, received))
-        {
+        if let Some(late) = unreported.and_then(|unary| self.lateness(stream, unary.session, received)) {
             self.metrics.holder_pause_ratio.observe(late);
         }
         let (short, long) = self.begin_renewals(stream, &renew, received);
@@ -266,30 +262,6 @@ impl Coordinator {
         not_renewed
     }
 
-    /// Records what the client reported about its process, for the renewed sessions. The table is locked meanwhile, so
-    /// lookups must be fast even for many sessions.
-    fn record_health(&self, renew: &v1::RenewSessions, not_renewed: &[SessionId]) {
-        let Some(report) = &renew.health else { return };
-        let working: BTreeSet<u64> = report.working.iter().copied().take(renew.sessions.len()).collect();
-        let not_renewed: BTreeSet<SessionId> = not_renewed.iter().copied().collect();
-        // `remaining_ms` has one value for each session, in the same order. Ignore it if it has a different length.
-        let left =
-            |at: usize| (report.remaining_ms.len() == renew.sessions.len()).then(|| report.remaining_ms[at]);
-        let now = self.host.clock.now();
-        // Keep the table locked, so that no session ends meanwhile. The health of a session is removed when the session ends,
-        // so a report that is stored just after that would never be removed.
-        self.replica.read(|table| {
-            let sessions = renew.sessions.iter().map(|id| SessionId(*id)).enumerate();
-            let renewed = sessions.filter(|(_, session)| !not_renewed.contains(session));
-            let live = renewed.filter_map(|(at, session)| {
-                let ttl = table.session(session)?.ttl;
-                let working = working.contains(&session.0);
-                Some(SessionReport { session, ttl, working, left_ms: left(at) })
-            });
-            self.leader.process_health.report(now, report, live, &self.metrics);
-        });
-    }
-
     /// Returns how each of these sessions has ended. The reason is `Unspecified` if the session hasn't ended, is unknown, or
     /// belongs to another principal.
     fn why_not_renewed(&self, stream: &ClientStream, sessions: &[SessionId]) -> Vec<v1::EndedSession> {
@@ -362,7 +334,7 @@ impl Renewing {
         let ended = match error {
             Some(_) => Vec::new(),
             None => {
-                self.coordinator.record_health(&self.renew, &not_renewed);
+                self.coordinator.record_health(&self.stream, &self.renew, &not_renewed);
                 self.coordinator.why_not_renewed(&self.stream, &not_renewed)
             }
         };

@@ -262,7 +262,11 @@ impl Call<'_> {
     ) -> Proposal {
         let pending = PendingRequest { tag: self.tag, session: self.session, want_sequencer };
         let (coordinator, stream) = (self.coordinator.clone(), self.stream.clone());
+        let acquire_received = matches!(command, Command::Acquire(_)).then_some(self.received);
         let sink = Sink::new(move |outcome| {
+            if let Some(received) = acquire_received {
+                coordinator.record_grant_latency(received, &outcome);
+            }
             if let Some(activity) = activity {
                 let entry = match &outcome {
                     Outcome::Committed(committed) => Some(committed.index),
@@ -288,6 +292,14 @@ impl Call<'_> {
 }
 
 impl Coordinator {
+    /// Records how long an acquire request took. For a waiter, the time ends when it joins the queue. A request that couldn't be
+    /// committed counts too, because it is usually among the slowest.
+    fn record_grant_latency(&self, received: Moment, outcome: &Outcome) {
+        if !matches!(outcome, Outcome::Committed(Committed { reply: Reply::Refused(_), .. })) {
+            self.metrics.grant_latency.observe(self.host.clock.now().since(received).as_secs_f64());
+        }
+    }
+
     fn respond_failed(&self, stream: &ClientStream, pending: &PendingRequest, error: v1::Error) {
         self.metrics.proposal_failed(&error.name);
         stream.answer(error::response(pending.tag, pending.session.0, error));

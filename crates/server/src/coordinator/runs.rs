@@ -115,7 +115,7 @@ fn runs(table: &LockTable, query: &HistoryQuery, now: WallTime) -> v1::ListRunsR
     v1::ListRunsResponse { runs, more, running: running(table, &query.lock), done_keys, job }
 }
 
-fn ended(table: &LockTable, run: &Run) -> v1::Run {
+pub(super) fn ended(table: &LockTable, run: &Run) -> v1::Run {
     let outcome = match run.outcome {
         Outcome::Done => v1::run::Outcome::Done,
         Outcome::Skipped => v1::run::Outcome::Skipped,

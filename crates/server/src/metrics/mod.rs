@@ -80,8 +80,14 @@ fn register(registry: &mut Registry, name: &str, help: &str, metric: impl Metric
 }
 
 metrics! {
+    "palisade_late_writes_accepted_total", "Reports of an accepted late write that arrived while this node was the leader"
+        => late_writes: Counter;
+    "palisade_late_write_accepted_timestamp_seconds", "Time of the last late write that a resource accepted; 0 if none is known, and on followers"
+        => late_write_at: Gauge;
     "palisade_grants_total", "Acquisitions granted while this node was the leader"
         => grants: Counters = Labeled::new("reason", ["immediate", "waited"]);
+    "palisade_grant_latency_seconds", "Time from an acquire request's arrival at the leader until it was granted or queued, or failed to commit"
+        => grant_latency: Histogram = latency_histogram();
     "palisade_releases_total", "Releases applied while this node was the leader"
         => releases: Counters = Labeled::new("result", ["released", "repeated", "not_held"]);
     "palisade_holds_ended_total", "Holds (counted per slot) that ended while this node was the leader"
@@ -99,9 +105,11 @@ metrics! {
     "palisade_holder_pause_seconds", "Longest holder process pause between keepalives, for pauses of 10 ms or more"
         => holder_pause: Histogram = pause_histogram();
     "palisade_holder_pause_ttl_ratio", "Longest pause between keepalives, as a fraction of the session's TTL"
-        => holder_pause_ratio: Histogram = ttl_ratio_histogram();
+        => holder_pause_ratio: Histogram = Histogram::new(TTL_RATIOS.into_iter().chain([1.5, 2.0, 4.0, 8.0]));
+    "palisade_holder_pause_losses_total", "Sessions that lost their locks to a pause, which the holder reported after waking up"
+        => holder_pause_losses: Counter;
     "palisade_holder_lease_remaining_ratio", "Time left on a holder's local lease at each keepalive, as a fraction of the TTL; about 0.6 is normal"
-        => holder_lease_remaining_ratio: Histogram = ttl_ratio_histogram();
+        => holder_lease_remaining_ratio: Histogram = Histogram::new(TTL_RATIOS);
     "palisade_holder_throttled_seconds_total", "Time that holders were throttled by CPU quotas, counted once per process"
         => holder_throttled: SecondsCounter;
     "palisade_holder_stolen_seconds_total", "CPU steal time on holders' machines"
@@ -122,6 +130,8 @@ metrics! {
         => jobs_failed: Gauge;
     "palisade_jobs_late", "Scheduled jobs whose next run hasn't started within the grace period, according to this node's clock"
         => jobs_late: Gauge;
+    "palisade_job_runs_repeated_total", "Runs for a key whose previous run had lost its lock or failed, counted by the leader when they end"
+        => runs_repeated: Counters = Labeled::new("previous", ["lost", "failed"]);
     "palisade_checkpoint_bytes", "Total size of all checkpoints; new ones are rejected at checkpoint_bytes_max"
         => checkpoint_bytes: Gauge;
     "palisade_checkpoints", "Number of checkpoints; new ones are rejected at slot_memories_max"
@@ -189,8 +199,13 @@ fn pause_histogram() -> Histogram {
 
 /// Buckets for fractions of a TTL. A client sends a keepalive after each third of the TTL, and holders stop shortly before its
 /// end.
-fn ttl_ratio_histogram() -> Histogram {
-    Histogram::new([0.05, 0.1, 0.25, 0.5, 0.65, 0.8, 0.9, 1.0])
+const TTL_RATIOS: [f64; 8] = [0.05, 0.1, 0.25, 0.5, 0.65, 0.8, 0.9, 1.0];
+
+/// Buckets for requests. `PalisadeGrantsSlow` needs the bound of 1 s.
+fn latency_histogram() -> Histogram {
+    Histogram::new([
+        0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0,
+    ])
 }
 
 /// Returns the label values for rejected writes. The first three are for stale tokens. A resource's report lists only a limited
@@ -234,25 +249,20 @@ impl Metrics {
                 gauge.set(Duration::from_micros(micros).as_secs_f64());
             }
         }
-        let successes = replica.read(|table| {
+        let named = replica.read(|table| {
             let counts = table.counts();
             self.sessions.set(table.session_count() as u64);
             self.slots_held.set(counts.held);
             self.waiters.set(counts.waiting);
             self.slots_in_lock_delay.set(counts.delayed);
             self.shards_without_owner.set(self.groups.shards_without_owner(table, now));
-            let mut ran: Vec<_> = table.jobs().collect();
-            self.jobs_late.set(ran.iter().filter(|job| table.is_job_late(job.lock, now)).count() as u64);
-            ran.retain(|job| job.last_run.is_some());
-            self.jobs.set(ran.len() as u64);
-            self.jobs_failed.set(ran.iter().filter(|job| job.has_failed()).count() as u64);
             self.checkpoint_bytes.set(table.checkpoint_bytes());
             self.checkpoints.set(table.checkpoints() as u64);
-            rights.map(|rights| jobs::last_successes(ran, rights))
+            self.count_jobs(table, rights, now)
         });
         self.streams.set(streams as u64);
         self.watch_streams.set(watch_streams as u64);
-        successes.unwrap_or_default() + &self.text()
+        named + &self.text()
     }
 
     /// Returns all metrics in the text format of OpenMetrics, with the gauges as they were last set.

@@ -1,4 +1,5 @@
-//! Counts the rejected and accepted writes that resources report to the leader, and detects rejection storms.
+//! Counts the rejected and accepted writes that resources report to the leader, and detects rejection storms and accepted
+//! late writes.
 //!
 //! The leader keeps one *sum* for each holder and resource: the number of writes, and the times of the first and the last one.
 //! `Rejections` has these sums in memory, and the leader answers all reads from there.
@@ -6,14 +7,16 @@
 //! `coordinator/rejections.rs` copies changed sums to the lock table through the log, so that a new leader can start from them.
 //! Storms aren't copied, so a new leader has to detect them again.
 
+mod late_writes;
 mod storm;
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use palisade_core::history::History;
 use palisade_core::ids::{LockName, ResourceName, WallTime};
-use palisade_core::rejections::{Refused, StaleHolder};
+use palisade_core::rejections::{Refused, StaleHolder, Writer, Writes};
 use palisade_core::reports::{ReportChanges, Reports, Staleness, Sum};
 use palisade_core::rights::Rights;
 use palisade_host::Moment;
@@ -22,6 +25,7 @@ use palisade_proto::v1;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use self::late_writes::LateWrites;
 use self::storm::{STORM_WINDOW, StormDetector};
 use crate::metrics::Metrics;
 
@@ -61,6 +65,7 @@ type Key = (StaleHolder, ResourceName);
 #[derive(Default)]
 struct Inner {
     reports: Reports,
+    late_writes: LateWrites,
     /// Invariant: each key is also in `reports`, which limits their number.
     storms: BTreeMap<Key, StormDetector>,
     /// When `end_storms` last searched for storms that are over.
@@ -72,16 +77,14 @@ impl Rejections {
         Self { limits, inner: Mutex::default(), reported: Notify::new() }
     }
 
-    /// Adds a report of a resource.
-    pub(crate) fn report(&self, now: Now, report: Report, metrics: &Metrics) {
+    /// Adds a report of a resource. `history` says which holders have lost their locks.
+    pub(crate) fn report(&self, now: Now, report: Report, history: &History, metrics: &Metrics) {
         let Report { resource, rejections, ago } = report;
         // `ago` is the time since the last rejection in the report, in milliseconds. `WallTime` has microseconds.
         let at = WallTime(now.wall.0.saturating_sub(ago.0.saturating_mul(1_000)));
         metrics.rejections_reported(&rejections);
         let inner = &mut *self.inner.lock();
-        for (writer, writes) in rejections.accepted {
-            inner.reports.add_accepted((writer, resource.clone()), writes);
-        }
+        inner.add_accepted(&resource, rejections.accepted, history, metrics);
         for (holder, refused) in rejections.stale {
             let key = (holder.clone(), resource.clone());
             if inner.reports.add_rejected(key.clone(), refused, at) {
@@ -179,6 +182,11 @@ impl Rejections {
         v1::ListWritesResponse { writes: writes.collect(), more, known_since_us: accepted.known_since.0 }
     }
 
+    /// Returns the accepted late writes of all locks, in no particular order.
+    pub(crate) fn late_writes(&self) -> Vec<v1::AcceptedLateWrite> {
+        self.inner.lock().late_writes.list()
+    }
+
     /// Returns changed sums that `stored`, the copy in the lock table, doesn't have yet: as many as fit into one log entry.
     /// Returns `None` if it is up to date.
     pub(crate) fn changes_since(&self, stored: &Reports) -> Option<ReportChanges> {
@@ -187,13 +195,50 @@ impl Rejections {
 
     /// Replaces all sums and forgets all storms. A new leader passes the sums of the lock table, and a node that stops leading
     /// passes empty ones.
-    pub(crate) fn reset(&self, reports: Reports, metrics: &Metrics) {
-        *self.inner.lock() = Inner { reports, ..Inner::default() };
+    pub(crate) fn reset(&self, reports: Reports, history: &History, metrics: &Metrics) {
+        let locks = reports.accepted.iter().map(|((writer, _), _)| writer.lock.clone()).collect();
+        let mut late_writes = LateWrites::default();
+        // An earlier leader has counted and logged what this finds.
+        late_writes.search(&locks, &reports, history);
+        metrics.late_write_at.set(late_writes.latest().0 / 1_000_000);
+        *self.inner.lock() = Inner { reports, late_writes, ..Inner::default() };
         metrics.storms_active.set(0);
     }
 }
 
 impl Inner {
+    fn add_accepted(
+        &mut self,
+        resource: &ResourceName,
+        accepted: BTreeMap<Writer, Writes>,
+        history: &History,
+        metrics: &Metrics,
+    ) {
+        let Some(last) = accepted.keys().next_back().map(|writer| (writer.clone(), resource.clone())) else {
+            return;
+        };
+        let locks: BTreeSet<LockName> = accepted.keys().map(|writer| writer.lock.clone()).collect();
+        for (writer, writes) in accepted {
+            self.reports.add_accepted((writer, resource.clone()), writes);
+        }
+        for late in self.late_writes.search(&locks, &self.reports, history) {
+            metrics.late_writes.inc();
+            let v1::AcceptedLateWrite { lock, slot, token, client, resource, newer_token, .. } = late;
+            tracing::error!(
+                lock,
+                slot,
+                token,
+                client,
+                resource,
+                newer_token,
+                "a resource accepted a late write, so old data may have replaced newer data"
+            );
+        }
+        metrics.late_write_at.set(self.late_writes.latest().0 / 1_000_000);
+        let revision = self.reports.accepted.get(&last.0.lock, &last).map_or(0, |sum| sum.revision);
+        self.late_writes.keep_evidence(&mut self.reports, revision);
+    }
+
     fn count_storms(&self) -> u64 {
         self.storms.values().filter(|storm| storm.is_active()).count() as u64
     }

@@ -163,6 +163,9 @@ public final class Lock extends Held implements AutoCloseable {
         if (reason == null) {
             reason = Background.await(acquisition.released, millis);
         }
+        if (session.poller.pauseReport != null) {
+            session.poller.pauseReport.await(millis - started.ageMillis());
+        }
         if (acquisition.warning != null) {
             Background.await(acquisition.warning, Math.min(WARNING_MILLIS_MAX, millis - started.ageMillis()));
         }

@@ -27,6 +27,8 @@ final class Poller {
     /** The longest pause of the JVM that no renewal has reported. Only a long one has a text. */
     private long pauseMillis;
     private String pauseText;
+    /** Is null unless a pause has cost the session its locks. */
+    volatile PauseReport pauseReport;
 
     Poller(Session session) {
         this.session = session;
@@ -88,6 +90,9 @@ final class Poller {
         if (remaining == 0 && session.holds > 0) {
             PalisadeException failure = session.failure;
             String why = "no node accepted the renewal" + (failure == null ? "" : ": " + failure.detail());
+            if (pauseText != null && pauseReport == null) {
+                pauseReport = new PauseReport(session, pauseMillis);
+            }
             session.abandon("its lease was not renewed in time, because " + (pauseText == null ? why : pauseText));
         }
         return remaining;

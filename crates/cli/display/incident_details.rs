@@ -1,0 +1,113 @@
+//! Shows the accepted late writes, the jobs that ran twice, and the pauses that cost a lock.
+
+use palisade_client::{CallError, Client};
+use palisade_core::ids::WallTime;
+use palisade_proto::convert::ErrorName;
+use palisade_proto::convert::common::wall_time;
+use palisade_proto::v1;
+
+use crate::display::columns::Columns;
+use crate::display::names::shown;
+use crate::display::{runs, view};
+use crate::output::{Output, Tone};
+
+const LATE_WRITES: Columns = Columns {
+    header: &["LOCK", "TOKEN", "LATE WRITER", "ACCEPTED BY", "AFTER TOKEN", "LAST AT"],
+    names: &["LOCK", "LATE WRITER", "ACCEPTED BY"],
+    optional: &["AFTER TOKEN", "TOKEN"],
+};
+const REPEATS: Columns = Columns {
+    header: &["JOB", "KEY", "LOST BY", "REPEATED BY", "AT"],
+    names: &["JOB", "KEY", "LOST BY", "REPEATED BY"],
+    optional: &["REPEATED BY", "LOST BY"],
+};
+const PAUSES: Columns = Columns {
+    header: &["LOCK", "TOKEN", "HOLDER", "PAUSED FOR", "TTL", "LOST AT"],
+    names: &["LOCK", "HOLDER"],
+    optional: &["TOKEN"],
+};
+
+/// Returns the details, or `None` if the nodes don't know the request.
+pub(crate) async fn read(
+    client: &Client,
+    request: v1::ListIncidentDetailsRequest,
+) -> Result<Option<v1::ListIncidentDetailsResponse>, CallError> {
+    match client.list_incident_details(request).await {
+        Err(CallError::Refused { name, .. }) if name == ErrorName::BadArgument.as_str() => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Returns the text of the `incidents` with their details. Accepted late writes come first, because they can have damaged data.
+pub(crate) fn around(incidents: String, details: &v1::ListIncidentDetailsResponse, output: Output) -> String {
+    let mut sections = vec![late_writes(&details.accepted_late_writes, output) + &incidents];
+    if !details.repeated_runs.is_empty() {
+        let table = REPEATS.table(details.repeated_runs.iter().filter_map(repeat_row));
+        sections
+            .push(format!("Jobs that ran twice for a key, because the first run lost its lock:\n{table}"));
+    }
+    if !details.pauses.is_empty() {
+        let table = PAUSES.table(details.pauses.iter().filter_map(pause_row));
+        sections.push(format!("Holders that lost their locks to a pause, and then woke up:\n{table}"));
+    }
+    if details.more {
+        sections
+            .push("There are more late writes, repeated jobs or pauses; use --limit or a prefix.".to_owned());
+    }
+    sections.join("\n\n")
+}
+
+/// Returns the section for the accepted late writes under one lock, which is empty if none is known.
+pub(crate) async fn late_writes_of(client: &Client, lock: &str, output: Output) -> Result<String, CallError> {
+    let request = v1::ListIncidentDetailsRequest { prefix: lock.to_owned(), since_us: 0, limit: u32::MAX };
+    let mut writes = match client.list_incident_details(request).await {
+        Err(CallError::Refused { .. }) => Vec::new(),
+        details => details?.accepted_late_writes,
+    };
+    writes.retain(|write| write.lock == lock);
+    Ok(late_writes(&writes, output))
+}
+
+fn late_writes(writes: &[v1::AcceptedLateWrite], output: Output) -> String {
+    if writes.is_empty() {
+        return String::new();
+    }
+    let title = output.paint(Tone::Bad, "ACCEPTED LATE WRITES");
+    let table = LATE_WRITES.table(writes.iter().map(late_write_row));
+    format!("{title}: old data may have replaced newer data. Check your data.\n{table}\n\n")
+}
+
+fn late_write_row(write: &v1::AcceptedLateWrite) -> [String; 6] {
+    [
+        view::slot_name(&write.lock, write.slot),
+        write.token.to_string(),
+        shown(view::client(&write.client)),
+        shown(&write.resource),
+        write.newer_token.to_string(),
+        wall_time(WallTime(write.last_at_us)),
+    ]
+}
+
+fn repeat_row(runs: &v1::RepeatedRun) -> Option<[String; 5]> {
+    let lost = runs.lost.as_ref()?;
+    let repeat = runs.repeat.as_ref()?.hold.as_ref()?;
+    Some([
+        shown(&repeat.lock),
+        runs::shown_key(&lost.key),
+        shown(view::client(&lost.hold.as_ref()?.client)),
+        shown(view::client(&repeat.client)),
+        wall_time(WallTime(repeat.granted_at_us)),
+    ])
+}
+
+fn pause_row(pause: &v1::HolderPause) -> Option<[String; 6]> {
+    let lost = pause.lost.as_ref()?;
+    Some([
+        view::slot_name(&lost.lock, lost.slot),
+        lost.token.to_string(),
+        shown(view::client(&lost.client)),
+        view::millis(pause.pause_ms),
+        view::millis(lost.ttl_ms),
+        wall_time(WallTime(lost.ended_at_us)),
+    ])
+}

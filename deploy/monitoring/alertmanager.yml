@@ -2,7 +2,8 @@
 
 route:
   receiver: ticket
-  group_by: [job, alertname]
+  # With `lock` and `jobs`, each late or failed job gets its own notification.
+  group_by: [job, alertname, lock, jobs]
   group_wait: 30s
   group_interval: 5m
   routes:

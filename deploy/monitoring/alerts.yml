@@ -5,6 +5,17 @@
 groups:
   - name: palisade-locks
     rules:
+      # The counter dies with its leader, perhaps before a scrape. The timestamp passes to the next leader, but comes from the
+      # resource's clock. Either one is enough.
+      - alert: PalisadeLateWriteAccepted
+        expr: >-
+          sum by (job) (increase(palisade_late_writes_accepted_total[10m])) > 0
+          or time() - max by (job) (max_over_time(palisade_late_write_accepted_timestamp_seconds[1m]) > 0) < 600
+        labels: {severity: critical}
+        annotations:
+          summary: A resource accepted a write with an old fencing token, so old data may have replaced newer data.
+          description: Run `palisade incidents --since 1h` to find the resource and the holder. Check the data, and fix the fence.
+
       # This counts ended holds instead of expired sessions, because a session that expires without locks is harmless.
       - alert: PalisadeHolderExpired
         expr: sum by (job) (increase(palisade_holds_ended_total{reason=~"expired|overdue"}[10m])) > 0
@@ -24,6 +35,13 @@ groups:
         annotations:
           summary: A client was paused for more than a quarter of its TTL. A pause of about half the TTL can force it to stop working.
           description: Run `palisade sessions`. Look for CPU limits, swapping and garbage collection, or choose a longer TTL.
+
+      - alert: PalisadePauseCostLock
+        expr: sum by (job) (increase(palisade_holder_pause_losses_total[10m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A holder was paused until it lost its lock, and is running again.
+          description: Run `palisade incidents --since 1h` to see the holder and its pause. Check what it wrote after waking up.
 
       - alert: PalisadeWritesRejected
         expr: sum by (job) (increase(palisade_resource_rejections_total{reason=~"high_water_mark|floor|unnamed"}[10m])) > 0
@@ -74,22 +92,44 @@ groups:
           summary: Shards have had no owner for 3 minutes, so their work isn't being done.
           description: Find the group with `palisade locks` or `palisade incidents`, and run `palisade why GROUP`.
 
-      # The wait gives the next machine time to repeat the run.
+      # A run that fails and is retried doesn't count, because it had the chance to clean up.
+      - alert: PalisadeJobRanTwice
+        expr: sum by (job) (increase(palisade_job_runs_repeated_total{previous="lost"}[10m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A job ran again for the same key after its first run lost the lock, so it may have done its work twice.
+          description: Run `palisade incidents --since 1h` to find the job and the key. Check for duplicate side effects.
+
+      # A job has no series of its own if Prometheus may not observe it, or if more than 500 are in trouble.
+      - record: instance:palisade_jobs_failed:unnamed
+        expr: palisade_jobs_failed - (count without (lock) (palisade_job_failed) or 0 * palisade_jobs_failed)
+
+      - record: instance:palisade_jobs_late:unnamed
+        expr: palisade_jobs_late - (count without (lock) (palisade_job_late) or 0 * palisade_jobs_late)
+
+      # Each named job has its own alert. The unnamed ones share one, and from two on, another with their number in the label
+      # `jobs`. So an acknowledged job doesn't hide the next. The wait gives the next machine time to repeat the run.
       - alert: PalisadeJobFailed
-        expr: max by (job) (palisade_jobs_failed) > 0
+        expr: >-
+          max by (job, lock) (palisade_job_failed)
+          or max by (job) (instance:palisade_jobs_failed:unnamed) > 0
+          or count_values by (job) ("jobs", max by (job) (instance:palisade_jobs_failed:unnamed) > 1)
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: A job's last run failed or was cut short, and no later run has succeeded.
+          summary: The last run of {{ or $labels.lock "a job" }} failed or was cut short, and no later run has succeeded.
           description: Run `palisade jobs`, which lists failed jobs first.
 
       # This is the view of most nodes. So neither a change of leader nor one node with an old state or a wrong clock changes it.
       - alert: PalisadeJobLate
-        expr: quantile by (job) (0.5, palisade_jobs_late) > 0
+        expr: >-
+          count by (job, lock) (palisade_job_late) >= on (job) group_left count by (job) (palisade_jobs_late) / 2
+          or quantile by (job) (0.5, instance:palisade_jobs_late:unnamed) > 0
+          or count_values by (job) ("jobs", ceil(quantile by (job) (0.5, instance:palisade_jobs_late:unnamed)) > 1)
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: A scheduled job has missed a run.
+          summary: A scheduled run of {{ or $labels.lock "a job" }} is missing.
           description: Run `palisade jobs`, which lists late jobs after failed jobs, and check the job's scheduler.
 
   - name: palisade-cluster
@@ -119,6 +159,17 @@ groups:
         annotations:
           summary: Prometheus can't scrape {{ $labels.instance }}.
           description: Run `palisade doctor` and start the node. Don't stop another node until it is back.
+
+      # The wait is longer than the window, so one stall or failover raises nothing even in an idle cluster.
+      - alert: PalisadeGrantsSlow
+        expr: >-
+          sum by (job) (rate(palisade_grant_latency_seconds_bucket{le="1.0"}[5m]))
+          < 0.9 * sum by (job) (rate(palisade_grant_latency_seconds_count[5m]))
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: More than 10% of acquire requests take over 1 s, not counting time queued behind a holder.
+          description: Run `palisade doctor`. Look for slow disks, a slow network between the nodes, and overload.
 
       - alert: PalisadeLimitNear
         expr: max by (job) (palisade_problems{code=~"limit_near|limit_reached"}) > 0

@@ -50,15 +50,17 @@ def compose_profile_fits_the_files():
     assert any(f"dashboard.json:{dashboards}/" in volume for volume in services["grafana"]["volumes"]), dashboards
 
 
-def named_metrics_and_label_values_exist(monitor):
+def named_metrics_and_label_values_exist(monitor, except_for=()):
     for path in [PAGE, RULE_TESTS, *FOLDER.rglob("*.yml"), *FOLDER.rglob("*.json")]:
         text = path.read_text().replace('\\"', '"')
         for name, matchers in set(re.findall(r"([\w:]*palisade_[\w:]+)(\{.*?\})?", text)):
+            if name in except_for:
+                continue
             series = monitor.get("series", {"match[]": name})
             assert series, f"{path.name} names {name}, but no node has this metric"
             for label, values in re.findall(r'(\w+)[=!~]+"(.*?)"', matchers):
                 unknown = set(values.split("|")) - {labels.get(label) for labels in series}
-                assert label in ("job", "instance") or not unknown, f"{path.name}: {name} has no {label} {unknown}"
+                assert label in ("job", "instance") or (path, label) == (RULE_TESTS, "lock") or not unknown, f"{path.name}: {name} has no {label} {unknown}"
 
 
 def dashboard_shows_the_incident(monitor):
@@ -66,7 +68,9 @@ def dashboard_shows_the_incident(monitor):
     queries = [(panel, target) for panel in dashboard["panels"] for target in panel.get("targets", [])]
     queries += [({"type": "annotation"}, annotation) for annotation in dashboard["annotations"]["list"]]
     for panel, target in queries:
-        query = target["expr"].replace("$job", "palisade").replace("$__rate_interval", "30s").replace("$__range", "1h")
+        # Only the scrape job with an access token gets the names of jobs.
+        job = "palisade-production" if "{{lock}}" in target.get("legendFormat", "") else "palisade"
+        query = target["expr"].replace("$job", job).replace("$__rate_interval", "30s").replace("$__range", "1h")
         # A "stat" panel shows one number, which the faults of incident.py must have raised above 0 at some time. The other
         # panels only need data: "> -Inf" accepts every value except NaN.
         comparison = "> 0" if panel["type"] == "stat" else "> -Inf"

@@ -15,6 +15,7 @@ from pathlib import Path
 from subprocess import PIPE
 
 import files
+import worst_events
 from cluster import NODES, PROGRAM, CallFailed, Cluster, wait_until
 from monitor import WAIT_SECONDS, Monitor, running
 
@@ -204,7 +205,13 @@ def job_no_longer_starts(cluster, monitor):
     monitor.assert_never_raised("PalisadeJobLate")
     with monitor.expect("PalisadeJobLate"):
         start_on_weekdays(cluster, "stopped", is_weekend=False)
-    cluster.run("jobs", "--delete", "stopped")
+    # Prometheus may not observe the second job, so only their number changes. One scrape job may observe the third.
+    with monitor.expect("PalisadeJobLate", jobs="2"):
+        start_on_weekdays(cluster, "second", is_weekend=False)
+    start_on_weekdays(cluster, "nightly", is_weekend=False)
+    monitor.wait_arrived("PalisadeJobLate", lock="nightly")
+    for name in ["stopped", "second", "nightly"]:
+        cluster.run("jobs", "--delete", name)
     monitor.wait_silent("PalisadeJobLate")
     cluster.run("jobs", "--delete", "weekdays")
 
@@ -213,6 +220,7 @@ def jobs_fail_and_fill_the_cluster(cluster, monitor):
     monitor.assert_never_raised("PalisadeJobFailed", "PalisadeLimitNear")
     with monitor.expect("PalisadeJobFailed"), contextlib.suppress(RuntimeError):
         cluster.run("lock", "nightly", "--once", "tuesday", "false")
+    monitor.wait_arrived("PalisadeJobFailed", lock="nightly")
     cluster.run("lock", "nightly", "--once", "tuesday", "true")
     monitor.wait_silent("PalisadeJobFailed")
     cluster.run("admin", "settings", "slot_memories_max=5")
@@ -272,17 +280,20 @@ def main():
             job_is_overdue(cluster, monitor)
             # Check this before any fault. Each series must exist from the start, because Prometheus's `increase` misses the
             # first event of a series that only appears with this event.
-            files.named_metrics_and_label_values_exist(monitor)
+            # Only the gauges of single jobs come and go, and the second call below checks them.
+            files.named_metrics_and_label_values_exist(monitor, except_for=("palisade_job_late", "palisade_job_failed"))
             normal_work_raises_nothing(cluster, monitor)
             resource_checks_a_stale_holder(cluster, monitor)
-            frozen_holder_expires_and_writes(cluster, monitor)
             holders_pause(cluster, monitor)
+            frozen_holder_expires_and_writes(cluster, monitor)
             clients_make_mistakes(cluster, monitor)
             jobs_fail_and_fill_the_cluster(cluster, monitor)
             shards_have_no_owner(cluster, monitor)
+            worst_events.cause_all(cluster, monitor)
             nodes_are_unstable(cluster, monitor)
             job_no_longer_starts(cluster, monitor)
             nodes_die(cluster, monitor)
+            files.named_metrics_and_label_values_exist(monitor)
             files.dashboard_shows_the_incident(monitor)
         except Exception:
             print(cluster.logs(), monitor.query("ALERTS or up"), sep="\n", file=sys.stderr)

@@ -129,6 +129,11 @@ class Monitor(contextlib.ExitStack):
         query = f"ALERTS{{{matchers}}}" + (f" unless on () ({earlier_cause})" if earlier_cause else "")
         wait_until(lambda: self.query(query) == [], f"{name} is silent", WAIT_SECONDS)
 
+    def wait_arrived(self, name, **labels):
+        wanted = {"alertname": name, "status": "firing", **labels}.items()
+        wait_until(lambda: any(wanted <= alert.items() for alert in self.webhook.alerts), f"{name} arrives with {labels}", WAIT_SECONDS)
+        print(f"ok   {name} arrived with {labels}")
+
     @contextlib.contextmanager
     def expect(self, name, receiver="ticket", earlier_cause=None, **labels):
         """Checks that an alert is silent before the block, and arrives for both jobs after it.

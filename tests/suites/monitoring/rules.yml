@@ -194,3 +194,78 @@ tests:
       - {eval_time: 1m, expr: *firing, exp_samples: []}
       - {eval_time: 14m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeLimitNear"}', value: 1}]}
       - {eval_time: 15m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeLimitNear"}', value: 1}]}
+
+  - name: an accepted late write fires even if its leader dies before a scrape, and not again at the next leader
+    interval: 1m
+    input_series:
+      - {series: 'palisade_late_write_accepted_timestamp_seconds{job="palisade", instance="n1"}', values: 0 0 0 stale}
+      - {series: 'palisade_late_write_accepted_timestamp_seconds{job="palisade", instance="n2"}', values: 0 0 0 150+0x11 0+0x5}
+      - {series: 'palisade_late_write_accepted_timestamp_seconds{job="palisade", instance="n3"}', values: 0+0x14 150+0x5}
+    promql_expr_test:
+      - {eval_time: 2m, expr: *firing, exp_samples: []}
+      - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeLateWriteAccepted"}', value: 1}]}
+      - {eval_time: 12m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeLateWriteAccepted"}', value: 1}]}
+      - {eval_time: 13m, expr: *firing, exp_samples: []}
+      - {eval_time: 16m, expr: *firing, exp_samples: []}
+
+  - name: an accepted late write fires even if the resource's clock is far behind
+    interval: 1m
+    input_series:
+      - {series: 'palisade_late_write_accepted_timestamp_seconds{job="palisade", instance="n1"}', values: 0+0x19 1+0x2}
+      - {series: 'palisade_late_writes_accepted_total{job="palisade", instance="n1"}', values: 0+0x19 1+0x2}
+    promql_expr_test:
+      - {eval_time: 19m, expr: *firing, exp_samples: []}
+      - {eval_time: 20m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeLateWriteAccepted"}', value: 1}]}
+
+  - name: one pause that cost a lock fires
+    interval: 1m
+    input_series:
+      - {series: 'palisade_holder_pause_losses_total{job="palisade", instance="n1"}', values: 0 0 1+0x12}
+    promql_expr_test:
+      - {eval_time: 1m, expr: *firing, exp_samples: []}
+      - {eval_time: 2m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadePauseCostLock"}', value: 1}]}
+      - {eval_time: 13m, expr: *firing, exp_samples: []}
+
+  - name: a repeated run fires after a lost lock, but not after a failure
+    interval: 1m
+    input_series:
+      - {series: 'palisade_job_runs_repeated_total{job="palisade", instance="n1", previous="failed"}', values: 0+1x5}
+      - {series: 'palisade_job_runs_repeated_total{job="palisade", instance="n1", previous="lost"}', values: 0 0 0 0 1}
+    promql_expr_test:
+      - {eval_time: 3m, expr: *firing, exp_samples: []}
+      - {eval_time: 4m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeJobRanTwice"}', value: 1}]}
+
+  - name: slow grants fire only if they last
+    interval: 1m
+    input_series:
+      - {series: 'palisade_grant_latency_seconds_count{job="palisade", instance="n1"}', values: 0 1+0x18 11+10x15}
+      - {series: 'palisade_grant_latency_seconds_bucket{job="palisade", instance="n1", le="1.0"}', values: 0+0x19 8+8x15}
+    promql_expr_test:
+      - {eval_time: 5m, expr: *firing, exp_samples: []}
+      - {eval_time: 12m, expr: *firing, exp_samples: []}
+      - {eval_time: 29m, expr: *firing, exp_samples: []}
+      - {eval_time: 31m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeGrantsSlow"}', value: 1}]}
+
+  - name: each named job fires its own alert, and unnamed ones fire again when there are more
+    interval: 1m
+    input_series:
+      - {series: 'palisade_jobs_failed{job="palisade", instance="n1"}', values: 1+0x9 2+0x9 3+0x9 4+0x9}
+      - {series: 'palisade_job_failed{job="palisade", instance="n1", lock="a"}', values: 1+0x39}
+      - {series: 'palisade_job_failed{job="palisade", instance="n1", lock="b"}', values: _x10 1+0x29}
+    promql_expr_test:
+      - {eval_time: 9m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeJobFailed"}', value: 1}]}
+      - {eval_time: 19m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeJobFailed"}', value: 2}]}
+      - {eval_time: 29m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeJobFailed"}', value: 3}]}
+      - {eval_time: 39m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeJobFailed"}', value: 4}]}
+
+  - name: a named job is late only if most nodes see it
+    interval: 1m
+    input_series:
+      - {series: 'palisade_jobs_late{job="palisade", instance="n1"}', values: 2+0x5}
+      - {series: 'palisade_jobs_late{job="palisade", instance="n2"}', values: 1+0x5}
+      - {series: 'palisade_jobs_late{job="palisade", instance="n3"}', values: 0+0x5}
+      - {series: 'palisade_job_late{job="palisade", instance="n1", lock="a"}', values: 1+0x5}
+      - {series: 'palisade_job_late{job="palisade", instance="n1", lock="b"}', values: 1+0x5}
+      - {series: 'palisade_job_late{job="palisade", instance="n2", lock="a"}', values: 1+0x5}
+    promql_expr_test:
+      - {eval_time: 5m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeJobLate"}', value: 1}]}

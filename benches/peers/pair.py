@@ -1,12 +1,13 @@
 #!/usr/bin/env python3
 """Compares the speed of builds of Palisade: finds differences of 5 % in four rounds, also on a busy machine.
 
-    ./pair.py BUILD BUILD ... [--tasks 64,256] [--secs 8] [--rounds 4] [--data data]
+    ./pair.py BUILD BUILD ... [--workloads w1] [--tasks 64,256] [--secs 8] [--rounds 4] [--data data]
 
 Each BUILD is a folder with the programs `palisade` and `bench-peers` of one commit. The first build is the baseline.
 To measure an HTTP client instead of the Rust client, add a link `driver` to a program that drivers/build has written.
+A file `environment` can hold settings for the nodes, such as PALISADE_IO_THREADS=1.
 
-All builds start the workload W1 (each task acquires and releases its own lock) at the same time. Each build has its own network
+All builds start their workloads (w1, its variants, w2 or w5) at the same time. Each build has its own network
 namespace, because all use the same ports. Only one build runs at any moment: the others are stopped with SIGSTOP, and after 45 ms
 it is the next build's turn. So whatever slows the machine down affects all builds alike. Every rate is lower than that of a build
 that runs alone; only the ratios count. Needs root, to create the namespaces and to raise priorities.
@@ -66,7 +67,7 @@ def take_turns(running):
 
 
 def measure(builds, options, number):
-    """Runs one round. Returns for each build its results by number of tasks."""
+    """Runs one round. Returns for each build its results by workload and number of tasks."""
     running, results = [], []
     for at, build in enumerate(builds):
         data = pathlib.Path(options.data, f"pair{at}").absolute()
@@ -74,10 +75,13 @@ def measure(builds, options, number):
         out = data / "results"
         out.unlink(missing_ok=True)
         results.append(out)
-        command = [build / "bench-peers", "suite", "--backend=palisade", "--workloads=w1", f"--concs={options.tasks}",
+        command = [build / "bench-peers", "suite", "--backend=palisade", f"--workloads={options.workloads}",
+                   f"--concs={options.tasks}", f"--checks={options.tasks}",
                    f"--secs={options.secs}", f"--round={number}", f"--palisade={build / 'palisade'}", f"--data={data}", f"--out={out}"]
         if (build / "driver").exists():
             command.append(f"--driver={build / 'driver'}")
+        if (build / "environment").exists():
+            command = ["env", *(build / "environment").read_text().split(), *command]
         # The high priority keeps other programs on the machine from disturbing the measurement.
         wrapper = ["nice", "-n", "-15", "unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
         with open(data / "log", "w") as log:
@@ -93,12 +97,13 @@ def measure(builds, options, number):
         for line in build:
             if "failed" in line:
                 raise SystemExit(f"a measurement failed: {line['failed']}")
-    return [{line["tasks"]: line["m"] for line in build if line["workload"] == "w1"} for build in lines]
+    return [{f"{line['workload']}, {line['tasks']}": line["m"] for line in build if "m" in line} for build in lines]
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("builds", nargs="+", type=lambda path: pathlib.Path(path).absolute())
+    parser.add_argument("--workloads", default="w1")
     parser.add_argument("--tasks", default="64,256")
     parser.add_argument("--secs", type=float, default=8)
     parser.add_argument("--rounds", type=int, default=4)
@@ -111,7 +116,7 @@ def main():
         rounds.append(measure(options.builds, options, number))
         print(f"round {number}:", *(f"{tasks} tasks {[round(build[tasks]['rate']) for build in rounds[-1]]}/s"
                                     for tasks in rounds[-1][0]), flush=True)
-    print("\n| build | tasks | cycles/s | server CPU per cycle | that of the leader's request thread | its µs |\n|---|---|---|---|---|---|")
+    print("\n| build | workload, tasks | cycles/s | server CPU per cycle | that of the leader's request thread | its µs |\n|---|---|---|---|---|---|")
     for at, build in enumerate(options.builds[1:], 1):
         for tasks in rounds[0][0]:
             cells = []

@@ -62,6 +62,8 @@ MEASURES = {
     "cycle_bytes": ("w1", "W1 disk writes per cycle", "KB", "less", field("m/dev_write_b_per", 1e-3)),
     "cycle_memory": ("w1", "W1 memory of all nodes", "MB", "less", field("m/srv_pss_mb")),
     "leader_cycles": ("w1-leader", "W1 cycles, all connections to the leader", "/s", "more", field("m/rate")),
+    "fleet_cycles": ("w1-fleet", "W1 cycles, one connection per task", "/s", "more", field("m/rate")),
+    "unique_cycles": ("w1-unique", "W1 cycles, unique lock names", "/s", "more", field("m/rate")),
     "handoffs": ("w2", "W2 handovers", "/s", "more", field("m/rate")),
     "handoff_p50": ("w2", "W2 handover p50", "ms", "less", field("handoff_us/p50", 1e-3)),
     "handoff_p99": ("w2", "W2 handover p99", "ms", "less", field("handoff_us/p99", 1e-3)),
@@ -236,7 +238,7 @@ def title(measure, tasks):
     workload, name = MEASURES[measure][:2]
     if workload == "w6":
         return f"{name}, {tasks:,} clients"
-    return f"{name}, {tasks:,} task{'s' * (tasks != 1)}" if workload in ("w1", "w1-leader", "w5") else name
+    return f"{name}, {tasks:,} task{'s' * (tasks != 1)}" if workload.startswith(("w1", "w5")) else name
 
 
 def markdown(head, rows):
@@ -275,6 +277,10 @@ def clients(results):
              results.ratio("cycles", tasks, own, peer).range(count=False), results.of("client_cpu", tasks, own).median_text(),
              results.of("cycle_cpu", tasks, own).median_text()]
             for label, own, peer, called, counts in CLIENTS for tasks in counts if results.of("cycles", tasks, own)]
+    for measure, label in [("fleet_cycles", "Go, one client per task"), ("unique_cycles", "Go, unique lock names")]:
+        rows += [[label, str(tasks), results.of(measure, tasks, "go").median_text(), "etcd's Go client",
+                  results.ratio(measure, tasks, "go", "go-etcd").range(count=False), "–", "–"]
+                 for tasks in (64, 256, 512) if results.of(measure, tasks, "go")]
     head = ["Client", "Tasks", "Cycles/s", "Compared with", "Relative throughput", "Client CPU (ms)", "Server CPU (ms)"]
     return markdown(head, rows) if rows else ""
 

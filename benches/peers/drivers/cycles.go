@@ -1,6 +1,6 @@
 // This driver runs the workload W1 with Palisade's Go client, or with the mutex of etcd's. ../src/work/driver.rs describes it.
 //
-//	cycles palisade|etcd ENDPOINTS TASKS
+//	cycles palisade|etcd ENDPOINTS TASKS [fleet|unique]
 package main
 
 import (
@@ -11,6 +11,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -43,16 +44,29 @@ func connect(service string, endpoints []string) func(name string) error {
 }
 
 func main() {
-	cycle := connect(os.Args[1], strings.Split(os.Args[2], ","))
+	variant := strings.Join(os.Args[4:], "")
+	var cycle func(name string) error
 	var cycles atomic.Int64
+	var started sync.WaitGroup
+	started.Add(1)
 	for task := must(strconv.Atoi(os.Args[3])); task > 0; task-- {
-		go func(name string) {
+		name := fmt.Sprintf("w1/%d/%d", os.Getpid(), task)
+		if cycle == nil || variant == "fleet" {
+			cycle = connect(os.Args[1], strings.Split(os.Args[2], ","))
+			// The handshakes must end before the measurement begins.
+			must(0, cycle(name))
+		}
+		go func(cycle func(string) error, prefix string) {
+			started.Wait()
 			for {
 				must(0, cycle(name))
-				cycles.Add(1)
+				if count := cycles.Add(1); variant == "unique" {
+					name = prefix + strconv.FormatInt(count, 10)
+				}
 			}
-		}(fmt.Sprintf("w1/%d/%d", os.Getpid(), task))
+		}(cycle, name+"-")
 	}
+	started.Done()
 	time.Sleep(time.Second)
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		fmt.Println(cycles.Load())

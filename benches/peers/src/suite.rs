@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use crate::backend::Backend;
 use crate::cluster::{Cluster, Service};
-use crate::work::{self, ConnectTo};
+use crate::work::{self, Load};
 use crate::{ProgramArgs, bare_log, etcd, palisade, redis, zookeeper};
 
 /// TTL of all sessions and leases.
@@ -96,6 +96,10 @@ enum Workload {
     W1,
     /// The same, with all connections to the leader
     W1Leader,
+    /// The same, with one connection for each task
+    W1Fleet,
+    /// The same, with a new lock for every cycle
+    W1Unique,
     /// Many sessions wait for the same lock
     W2,
     /// Keepalives of many leases
@@ -111,7 +115,7 @@ enum Workload {
 /// The kind of a measurement. A workload can consist of several, for example one for each way to stop the leader.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
-    Cycles(ConnectTo),
+    Cycles(Load),
     Handoffs,
     Keepalives,
     Failover(Signal),
@@ -186,8 +190,12 @@ impl SuiteArgs {
     /// Returns the measurements of a workload. Returns none if the service doesn't support it.
     fn measurements(&self, workload: Workload) -> Vec<Measurement> {
         match workload {
-            Workload::W1 => per_task_count(Kind::Cycles(ConnectTo::AllNodes), "w1", &self.concs),
-            Workload::W1Leader => per_task_count(Kind::Cycles(ConnectTo::Leader), "w1-leader", &self.concs),
+            Workload::W1 => per_task_count(Kind::Cycles(Load::Shared), "w1", &self.concs),
+            Workload::W1Leader => per_task_count(Kind::Cycles(Load::Leader), "w1-leader", &self.concs),
+            Workload::W1Fleet => per_task_count(Kind::Cycles(Load::Fleet), "w1-fleet", &self.concs),
+            // ZooKeeper's recipe needs a parent znode for each lock, which `prepare` creates beforehand.
+            Workload::W1Unique if self.backend == BackendName::Zk => Vec::new(),
+            Workload::W1Unique => per_task_count(Kind::Cycles(Load::UniqueNames), "w1-unique", &self.concs),
             Workload::W2 => per_task_count(Kind::Handoffs, "w2", &[HANDOFF_SESSIONS]),
             Workload::W3 => per_task_count(Kind::Keepalives, "w3", &[self.leases]),
             Workload::W4 if self.backend.service().can_fail_over() => {
@@ -276,8 +284,7 @@ impl Suite<'_> {
         let warmup = Duration::from_secs_f64(self.arguments.warmup.unwrap_or(default));
         if !warmup.is_zero() {
             let tag = format!("{}-warm", self.run_id);
-            work::grant(&self.backend, &self.cluster, WARMUP_TASKS, warmup, ConnectTo::AllNodes, &tag)
-                .await?;
+            work::grant(&self.backend, &self.cluster, WARMUP_TASKS, warmup, Load::Shared, &tag).await?;
         }
         Ok(())
     }
@@ -287,9 +294,11 @@ impl Suite<'_> {
         let tag = format!("{}-{name}-{tasks}", self.run_id);
         let backend = &self.backend;
         match kind {
-            Kind::Cycles(connect_to) => match &self.arguments.driver {
-                Some(driver) => work::drive(driver, backend.as_ref(), &self.cluster, tasks, duration).await,
-                None => work::grant(backend, &self.cluster, tasks, duration, connect_to, &tag).await,
+            Kind::Cycles(load) => match &self.arguments.driver {
+                Some(driver) => {
+                    work::drive(driver, backend.as_ref(), &self.cluster, tasks, duration, load).await
+                }
+                None => work::grant(backend, &self.cluster, tasks, duration, load, &tag).await,
             },
             Kind::Handoffs => work::handoff(backend, &self.cluster, tasks, duration, &tag).await,
             Kind::Keepalives => work::keepalive(backend, &self.cluster, tasks, TTL).await,

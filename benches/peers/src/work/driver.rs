@@ -7,12 +7,13 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use palisade_testkit::measure::sample;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Command;
 
+use super::Load;
 use crate::backend::Backend;
 use crate::cluster::Cluster;
 use crate::measure::Window;
@@ -24,12 +25,22 @@ pub(crate) async fn drive(
     cluster: &Cluster,
     tasks: usize,
     duration: Duration,
+    load: Load,
 ) -> Result<Value> {
+    let variant = match load {
+        Load::Shared | Load::Leader => None,
+        Load::Fleet => Some("fleet"),
+        Load::UniqueNames => Some("unique"),
+    };
+    let is_go =
+        driver.canonicalize()?.file_name().is_some_and(|name| name.to_string_lossy().starts_with("go"));
+    ensure!(variant.is_none() || is_go, "only the Go drivers have this workload");
     // A single task connects to the leader, as in the other backends.
     let mut endpoints = cluster.service().endpoints();
     endpoints.rotate_left(cluster.leader().await?);
     let mut process = Command::new(driver)
         .args([endpoints.join(","), tasks.to_string()])
+        .args(variant)
         .env("PALISADE_CONTEXT", cluster.context())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

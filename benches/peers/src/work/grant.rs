@@ -14,13 +14,18 @@ use crate::cluster::Cluster;
 
 const WARMUP: Duration = Duration::from_millis(800);
 
-/// The nodes to which the connections are opened.
+/// The variants of the workload.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ConnectTo {
-    /// All nodes in turn. A single task always connects to the leader. Otherwise, its latency would depend on which
+pub(crate) enum Load {
+    /// Tasks share connections to all nodes in turn. A single task always connects to the leader. Otherwise, its latency would depend on which
     /// node happens to lead.
-    AllNodes,
+    Shared,
+    /// Tasks share connections to the leader.
     Leader,
+    /// Each task has its own connection, so nothing batches its requests with those of others.
+    Fleet,
+    /// Like `Shared`, with a new lock for every cycle.
+    UniqueNames,
 }
 
 #[derive(Default)]
@@ -36,21 +41,21 @@ pub(crate) async fn grant(
     cluster: &Cluster,
     tasks: usize,
     duration: Duration,
-    connect_to: ConnectTo,
+    load: Load,
     tag: &str,
 ) -> Result<Value> {
     let leader = cluster.leader().await?;
     let locks: Vec<String> = (0..tasks).map(|task| format!("w1/{tag}/{task}")).collect();
     backend.prepare(&locks).await?;
-    let connections = connections_for(tasks);
-    let node = (tasks == 1 || connect_to == ConnectTo::Leader).then_some(leader);
+    let connections = if load == Load::Fleet { tasks } else { connections_for(tasks) };
+    let node = (tasks == 1 || load == Load::Leader).then_some(leader);
     let sessions = open(backend.as_ref(), connections, node).await?;
     let control = Arc::new(Tasks::default());
     let running: Vec<_> = locks
         .into_iter()
         .enumerate()
         .map(|(task, lock)| {
-            tokio::spawn(run_cycles(sessions[task % connections].clone(), lock, control.clone()))
+            tokio::spawn(run_cycles(sessions[task % connections].clone(), lock, load, control.clone()))
         })
         .collect();
     let measured = control.measure(backend.as_ref(), cluster, WARMUP, duration).await?;
@@ -72,9 +77,18 @@ pub(crate) async fn grant(
     }))
 }
 
-async fn run_cycles(session: Arc<dyn Session>, lock: String, control: Arc<Tasks>) -> CycleLatencies {
+async fn run_cycles(
+    session: Arc<dyn Session>,
+    mut lock: String,
+    load: Load,
+    control: Arc<Tasks>,
+) -> CycleLatencies {
     let mut latencies = CycleLatencies::default();
-    while control.should_continue() {
+    let prefix = lock.clone();
+    for number in (0_u64..).take_while(|_| control.should_continue()) {
+        if load == Load::UniqueNames {
+            lock = format!("{prefix}-{number}");
+        }
         let began = Instant::now();
         let cycle = async {
             let grant = session.acquire(&lock, IfHeld::Fail).await?;

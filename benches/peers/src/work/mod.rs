@@ -14,7 +14,7 @@ pub(crate) use check::check;
 pub(crate) use crowd::Crowd;
 pub(crate) use driver::drive;
 pub(crate) use failover::failover;
-pub(crate) use grant::{ConnectTo, grant};
+pub(crate) use grant::{Load, grant};
 pub(crate) use handoff::handoff;
 pub(crate) use keepalive::keepalive;
 

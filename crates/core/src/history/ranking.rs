@@ -24,49 +24,94 @@ pub(super) fn family_of(lock: &LockName) -> &str {
     lock.as_str().split('/').next().unwrap_or_default()
 }
 
-type Family = Arc<str>;
+type FamilyName = Arc<str>;
 
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Family {
+    /// The number of holds of all its locks.
+    size: usize,
+    locks: BTreeSet<Rank>,
+}
+
+impl Family {
+    fn size_and_highest(&self) -> Option<(usize, Rank)> {
+        Some((self.size, self.locks.last()?.clone()))
+    }
+}
+
+/// With unique lock names, every release changes this twice. Each family has its own set, so that a search compares numbers
+/// instead of names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredRanking", into = "StoredRanking")]
 pub(super) struct Ranking {
-    /// The locks of each family, the highest rank first. `None` is only used to search for the start of a family.
-    locks: BTreeSet<(Family, Option<Reverse<Rank>>)>,
-    /// The number of holds in each family.
-    sizes: BTreeMap<Family, usize>,
+    /// Invariant: no family is empty.
+    families: BTreeMap<FamilyName, Family>,
     /// The size and the highest rank of each family.
-    families: BTreeSet<(usize, Rank)>,
+    by_size: BTreeSet<(usize, Rank)>,
 }
 
 impl Ranking {
     /// Returns the lock that loses a hold next.
     pub(super) fn next(&self) -> Option<&Rank> {
-        self.families.last().map(|(_, rank)| rank)
+        self.by_size.last().map(|(_, rank)| rank)
     }
 
     /// Changes the rank of one lock. `None` means that it has no holds.
     pub(super) fn replace(&mut self, old: Option<Rank>, new: Option<Rank>) {
         let Some(rank) = old.as_ref().or(new.as_ref()) else { return };
-        let family = Family::from(family_of(&rank.lock));
-        if let Some(entry) = self.entry_of(&family) {
-            self.families.remove(&entry);
+        let name = family_of(&rank.lock);
+        let family = match self.families.get_mut(name) {
+            Some(family) => family,
+            None => self.families.entry(name.into()).or_default(),
+        };
+        if let Some(entry) = family.size_and_highest() {
+            self.by_size.remove(&entry);
         }
-        let mut size = self.sizes.remove(&family).unwrap_or_default();
-        if let Some(old) = old {
-            size = size.saturating_sub(old.holds);
-            self.locks.remove(&(family.clone(), Some(Reverse(old))));
+        if let Some(old) = &old {
+            family.size = family.size.saturating_sub(old.holds);
+            family.locks.remove(old);
         }
-        if let Some(new) = new {
-            size += new.holds;
-            self.locks.insert((family.clone(), Some(Reverse(new))));
+        if let Some(new) = &new {
+            family.size += new.holds;
+            family.locks.insert(new.clone());
         }
-        if size > 0 {
-            self.sizes.insert(family.clone(), size);
-            self.families.extend(self.entry_of(&family));
+        if let Some(entry) = family.size_and_highest() {
+            self.by_size.insert(entry);
+        } else {
+            self.families.remove(name);
         }
     }
+}
 
-    fn entry_of(&self, family: &Family) -> Option<(usize, Rank)> {
-        let size = *self.sizes.get(family)?;
-        let (_, highest) = self.locks.range((family.clone(), None)..).next()?;
-        highest.clone().map(|Reverse(rank)| (size, rank))
+/// The layout of a [`Ranking`] in snapshots and in the hash of the lock table.
+#[derive(Serialize, Deserialize)]
+struct StoredRanking {
+    /// The locks of each family, the highest rank first. The rank is always present.
+    locks: Vec<(FamilyName, Option<Rank>)>,
+    sizes: BTreeMap<FamilyName, usize>,
+    families: BTreeSet<(usize, Rank)>,
+}
+
+impl From<Ranking> for StoredRanking {
+    fn from(Ranking { families, by_size }: Ranking) -> Self {
+        let sizes = families.iter().map(|(name, family)| (name.clone(), family.size)).collect();
+        let mut locks = Vec::new();
+        for (name, family) in families {
+            locks.extend(family.locks.into_iter().rev().map(|rank| (name.clone(), Some(rank))));
+        }
+        Self { locks, sizes, families: by_size }
+    }
+}
+
+impl From<StoredRanking> for Ranking {
+    fn from(stored: StoredRanking) -> Self {
+        let mut families: BTreeMap<FamilyName, Family> = BTreeMap::new();
+        for (name, size) in stored.sizes {
+            families.entry(name).or_default().size = size;
+        }
+        for (name, rank) in stored.locks {
+            families.entry(name).or_default().locks.extend(rank);
+        }
+        Self { families, by_size: stored.families }
     }
 }

@@ -1,5 +1,5 @@
-// This file reads the grants at the start of a response. encoding/json needs several times as long for their sequencers, and
-// the next batch waits meanwhile.
+// This file reads the usual response to a batch, or else the grants at the start of a response. encoding/json needs several
+// times as long, and the next batch waits meanwhile.
 
 package palisade
 
@@ -20,6 +20,11 @@ func unmarshalResponse(content []byte, reply *response) error {
 	if !ok {
 		return json.Unmarshal(content, reply)
 	}
+	if usual, ok := readUsualEnd(rest); ok {
+		usual.Granted, usual.sent = grants, reply.sent
+		*reply = usual
+		return nil
+	}
 	err := json.Unmarshal(append([]byte(grantsStart), rest...), reply)
 	reply.Granted = grants
 	return err
@@ -28,13 +33,35 @@ func unmarshalResponse(content []byte, reply *response) error {
 // cutGrants returns the grants of a batch, and the text from the bracket that ends their list.
 func cutGrants(content []byte) (grants []grant, rest []byte, ok bool) {
 	reader := grantReader{rest: content}
-	for reader.expect(grantsStart); !reader.hasFailed; reader.expect(",") {
-		grants = append(grants, reader.grant())
-		if bytes.HasPrefix(reader.rest, []byte("]")) {
-			break
-		}
-	}
+	grants = readList(&reader, grantsStart, reader.grant)
 	return grants, reader.rest, !reader.hasFailed
+}
+
+// readUsualEnd reads what follows the grants if no request of the batch has queued or failed.
+func readUsualEnd(text []byte) (reply response, ok bool) {
+	reader := grantReader{rest: text}
+	reply.Queued, reply.Failed = []grant{}, []requestFailure{}
+	reply.SafeMs = reader.number(`],"queued":[],"failed":[],"safe_ms":`)
+	reply.RenewMs = reader.number(`,"renew_ms":`)
+	reader.expect(`,"addresses":{"leader":`)
+	reply.Addresses = &addresses{Leader: reader.quoted()}
+	reply.Addresses.Members = readList(&reader, `,"members":[`, reader.quoted)
+	reply.Addresses.TokenBase = reader.number(`],"token_base":`)
+	reply.AfterRelease = readList(&reader, `},"after_release":[`, func() int64 { return reader.number("") })
+	return reply, !reader.hasFailed && string(reader.rest) == "]}\n"
+}
+
+// readList reads the items of a list, up to its closing bracket.
+func readList[T any](r *grantReader, prefix string, readItem func() T) []T {
+	items := []T{}
+	r.expect(prefix)
+	for !r.hasFailed && !bytes.HasPrefix(r.rest, []byte("]")) {
+		if len(items) > 0 {
+			r.expect(",")
+		}
+		items = append(items, readItem())
+	}
+	return items
 }
 
 // A grantReader reads from the start of rest. Its results mean nothing once it has failed.
@@ -71,6 +98,12 @@ func (r *grantReader) number(prefix string) (number int64) {
 		number = number*10 + int64(digit-'0')
 	}
 	return number
+}
+
+func (r *grantReader) quoted() string {
+	text := r.plainText(`"`)
+	r.expect(`"`)
+	return text
 }
 
 // plainText reads ASCII without quotes and escapes.

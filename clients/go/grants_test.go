@@ -27,9 +27,24 @@ func TestGrantsInTheUsualFormAreCutOff(t *testing.T) {
 	checkReadsLikeJSON(t, twoGrants)
 }
 
+const usualEnd = `],"queued":[],"failed":[],"safe_ms":8900,"renew_ms":3333,"addresses":{"leader":"a:1",` +
+	`"members":["a:1","[::1]:2"],"token_base":1798526400000000},"after_release":[1,2]}` + "\n"
+
+func TestUsualEndIsReadDirectly(t *testing.T) {
+	if _, ok := readUsualEnd([]byte(usualEnd)); !ok {
+		t.Fatal("the usual end was left to encoding/json")
+	}
+	checkReadsLikeJSON(t, grantsStart+usualEnd)
+}
+
 func TestEachChangedByteIsReadLikeJSON(t *testing.T) {
-	for at := range twoGrants {
-		before, after := twoGrants[:at], twoGrants[at:]
+	checkEachChangedByte(t, twoGrants)
+	checkEachChangedByte(t, grantsStart+usualEnd)
+}
+
+func checkEachChangedByte(t *testing.T, text string) {
+	for at := range text {
+		before, after := text[:at], text[at:]
 		checkReadsLikeJSON(t, before)
 		checkReadsLikeJSON(t, before+after[1:])
 		for _, other := range strings.Split("09-.e \n\"\\,:[]{}\x00\x7f\xffü", "") {

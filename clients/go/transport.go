@@ -30,24 +30,26 @@ type response struct {
 	Granted, Queued []grant
 	AlsoGranted     []int64 `json:"also_granted"`
 	AfterRelease    []int64 `json:"after_release"`
-	Failed          []struct {
-		Number int64
-		Status int
-		Error
-	}
-	Active    *struct{ Numbers []int64 }
-	SafeMs    int64 `json:"safe_ms"`
-	RenewMs   int64 `json:"renew_ms"`
-	Addresses *addresses
-	Lock      *lockState
-	Result    *CheckResult
-	Results   []CheckResult
-	Revision  *int64
-	ClusterID string `json:"cluster_id"`
+	Failed          []requestFailure
+	Active          *struct{ Numbers []int64 }
+	SafeMs          int64 `json:"safe_ms"`
+	RenewMs         int64 `json:"renew_ms"`
+	Addresses       *addresses
+	Lock            *lockState
+	Result          *CheckResult
+	Results         []CheckResult
+	Revision        *int64
+	ClusterID       string `json:"cluster_id"`
 	// sent is when the client sent the request. The lease counts from then.
 	sent instant
 	// raw is only set for Kubernetes' API.
 	raw rawResponse
+}
+
+type requestFailure struct {
+	Number int64
+	Status int
+	Error
 }
 
 type lockState struct {

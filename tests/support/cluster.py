@@ -121,7 +121,7 @@ class Cluster:
         self.context = self.folder / "root.json"
         self.endpoints, self.peers, self.metrics = ([f"127.0.0.1:{free_port()}" for _ in self._nodes] for _ in range(3))
         self.advertised = None
-        self.environment = {name: value for name, value in os.environ.items() if not name.startswith("PALISADE_")}
+        self.environment = {name: value for name, value in os.environ.items() if name == "PALISADE_IO_THREADS" or not name.startswith("PALISADE_")}
         self.environment |= {"PALISADE_BIN": str(PROGRAM), "XDG_CONFIG_HOME": str(self.folder / "config")}
 
     def __enter__(self):

@@ -140,6 +140,9 @@ pub(crate) struct ServeArgs {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Limits")]
 pub(crate) struct LimitArgs {
+    /// Number of extra threads that serve client connections, from 0 to 128 [default: the available cores minus 2, at most 4]
+    #[arg(long, env = "PALISADE_IO_THREADS", value_name = "COUNT", value_parser = crate::values::count_in::<u32>(0..=128), hide_short_help = true)]
+    io_threads: Option<u32>,
     /// Maximum number of client connections; reduced if the open file limit is too low
     #[arg(long, env = "PALISADE_CONNECTIONS_MAX", default_value_t = ApiLimits::default().connections_max, value_parser = count::<usize>, hide_short_help = true)]
     connections_max: usize,
@@ -183,6 +186,12 @@ pub(crate) struct LimitArgs {
     /// Report a rejection storm when one resource rejects the same stale holder this many times within 10 s
     #[arg(long, env = "PALISADE_STORM_REJECTIONS", default_value_t = RejectionLimits::default().storm_rejections, value_parser = count::<u64>, hide_short_help = true)]
     storm_rejections: u64,
+}
+
+/// Leaves one core for the request thread, and one for the log and the kernel. Four I/O threads saturate the request thread. The
+/// standard library's count respects the CPU affinity and a container's CPU limit.
+fn default_io_threads() -> usize {
+    std::thread::available_parallelism().map_or(0, |cores| cores.get().saturating_sub(2).min(4))
 }
 
 impl LimitArgs {
@@ -232,6 +241,7 @@ impl ServeArgs {
             election_min: self.election_min,
             election_max: self.election_max,
         };
+        config.io_threads = self.limits.io_threads.map_or_else(default_io_threads, |count| count as usize);
         config.snapshot_every = self.snapshot_count;
         config.keep_log = self.snapshot_catchup_entries;
         config.upgrade_after = self.upgrade_after;

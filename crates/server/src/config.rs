@@ -150,6 +150,8 @@ pub struct ServerConfig {
     /// Number of log entries between two comparisons of the nodes' lock tables. The interval grows for large tables.
     /// Must be the same on every node.
     pub compare_every: u64,
+    /// Number of threads that serve the connections of clients. With 0, the runtime that starts the node serves them.
+    pub io_threads: usize,
     /// The cluster key. `None` is allowed only with `insecure`, and grants then have no sequencer.
     pub key: Option<KeySource>,
     /// Turns off TLS and access tokens, so that every caller may do everything.
@@ -219,6 +221,7 @@ impl ServerConfig {
             limits: Limits::default(),
             snapshot_every: 500_000,
             compare_every: 4_096,
+            io_threads: 0,
             keep_log: 200_000,
             upgrade_after: Duration::from_secs(3_600),
             key: None,

@@ -29,6 +29,7 @@ mod fitness;
 mod follow;
 mod forward;
 mod health;
+mod io_threads;
 mod keyring;
 mod keys;
 mod leadership;

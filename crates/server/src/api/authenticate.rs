@@ -10,9 +10,8 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::{Extensions, HeaderMap, header};
-use axum::middleware::Next;
 use axum::response::Response;
 use palisade_core::access::Caller;
 use palisade_core::ids::Principal;
@@ -33,10 +32,13 @@ const CATCH_UP_RETRY: Duration = Duration::from_millis(100);
 
 /// Adds [`Authenticated`] to the extensions of a request, or rejects the request. If the credential becomes invalid while the
 /// call is running, for example while it waits for a lock, the call fails at that moment.
-pub(super) async fn layer(State(api): State<Api>, mut request: Request, next: Next) -> Response {
+pub(super) async fn layer<F>(api: &Api, mut request: Request, next: impl FnOnce(Request) -> F) -> Response
+where
+    F: Future<Output = Response>,
+{
     let path = request.uri().path();
     if operations::PUBLIC_PATHS.contains(&path) || path.starts_with("/grpc.health.v1.Health/") {
-        return next.run(request).await;
+        return next(request).await;
     }
     let admitted =
         api.authenticate(request.headers(), request.extensions()).await.and_then(|authenticated| {
@@ -55,7 +57,7 @@ pub(super) async fn layer(State(api): State<Api>, mut request: Request, next: Ne
             request.extensions_mut().insert(authenticated.clone());
             tokio::select! {
                 biased;
-                response = next.run(request) => response,
+                response = next(request) => response,
                 error = api.coordinator.revoked(&authenticated) => refuse(error),
             }
         }
@@ -136,7 +138,7 @@ impl Api {
                 return Ok(is_accepted);
             }
         }
-        self.catch_up().await?;
+        Box::pin(self.catch_up()).await?;
         Ok(coordinator.accepts(caller))
     }
 

@@ -133,7 +133,7 @@ impl Api {
         }
         // An admin may just have given the right, in an entry that this node hasn't applied yet. If the node can't catch up, it
         // decides with the rights that it knows.
-        let _ = self.catch_up().await;
+        let _ = Box::pin(self.catch_up()).await;
         self.coordinator.allow(caller, name, access)
     }
 

@@ -9,9 +9,10 @@ use axum::Router as Routes;
 use axum::body::Body;
 use axum::extract::{Path, Request, State};
 use axum::http::{Extensions, HeaderMap, HeaderValue, Method, StatusCode, header};
-use axum::middleware::Next;
+use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get};
+use futures_util::TryFutureExt;
 use palisade_core::ids::WallTime;
 use palisade_proto::convert::error_code;
 use palisade_proto::{json as proto_json, v1};
@@ -32,14 +33,19 @@ pub(super) const PROBLEM: HeaderValue = HeaderValue::from_static("application/pr
 pub(crate) fn routes(grpc: Routes, api: &Api, add_calls: fn(Routes, &Api) -> Routes) -> Routes {
     let calls = Routes::new()
         .route("/v1/watch", get(sse::watch))
-        .route("/v1/{operation}", any(call))
+        .route("/v1/{operation}", any(route_call))
         .merge(kubernetes::routes())
         .with_state(api.clone());
     let calls = add_calls(calls, api);
-    let checked = grpc.merge(calls).layer(axum::middleware::from_fn_with_state(api.clone(), check_request));
+    let all_checks = async |api: State<Api>, request: Request, next: Next| {
+        with_checks(&api, request, |request| next.run(request)).await
+    };
+    let only_credential = async |api: State<Api>, request: Request, next: Next| {
+        authenticate::layer(&api, request, |request| next.run(request)).await
+    };
     let metrics = Routes::new().route("/metrics", get(show_metrics)).with_state(api.clone());
-    let checked =
-        checked.merge(metrics).layer(axum::middleware::from_fn_with_state(api.clone(), authenticate::layer));
+    let metrics = metrics.layer(from_fn_with_state(api.clone(), only_credential));
+    let checked = grpc.merge(calls).layer(from_fn_with_state(api.clone(), all_checks)).merge(metrics);
     let keys = Routes::new()
         .route("/.well-known/authority.pem", get(authority))
         .route("/.well-known/jwks.json", get(jwks))
@@ -65,12 +71,27 @@ fn health_routes(api: Api) -> Routes {
         .with_state(api)
 }
 
+/// Passes a call to `next` after the checks that every call gets.
+pub(super) fn with_checks<F>(
+    api: &Api,
+    request: Request,
+    next: impl FnOnce(Request) -> F,
+) -> impl Future<Output = Response>
+where
+    F: Future<Output = Response>,
+{
+    authenticate::layer(api, request, move |request| check_request(api, request, next))
+}
+
 /// Enforces the rate limit of the client's address, and requires the gRPC content type for gRPC methods.
 ///
 /// The content type protects against cross-site requests. A browser doesn't let a foreign web page send the content types of
 /// gRPC or JSON. gRPC methods require the first, and `check_json` requires the second for `POST`. So such a page can't call an
 /// operation that changes anything.
-async fn check_request(State(api): State<Api>, request: Request, next: Next) -> Response {
+async fn check_request<F>(api: &Api, request: Request, next: impl FnOnce(Request) -> F) -> Response
+where
+    F: Future<Output = Response>,
+{
     let content_type =
         request.headers().get(header::CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
     let is_grpc = content_type.starts_with(b"application/grpc");
@@ -92,9 +113,9 @@ async fn check_request(State(api): State<Api>, request: Request, next: Next) -> 
     };
     let admitted = admitted
         .and_then(|()| if is_report { api.admit_reports(client, 1) } else { Ok(()) })
-        .and_then(|()| check_cluster(&api, request.headers()));
+        .and_then(|()| check_cluster(api, request.headers()));
     match admitted {
-        Ok(()) => api.with_token_base(next.run(request).await),
+        Ok(()) => api.with_token_base(next(request).await),
         Err(error) => error_format(&request)(error),
     }
 }
@@ -123,30 +144,40 @@ pub(super) fn unknown_call(method: &Method, path: &str) -> v1::Error {
     ))
 }
 
-/// Returns the response of an operation as JSON.
-pub(super) async fn json<T: Serialize + 'static>(
+/// Returns the response of an operation as JSON. The box keeps each request from copying the state of the largest operation.
+pub(super) fn json<T: Serialize + 'static>(
     run: impl Future<Output = Result<T, v1::Error>>,
-) -> Result<Response, v1::Error> {
-    let response = run.await?;
+) -> impl Future<Output = Result<Response, v1::Error>> {
+    Box::pin(run).map_ok(to_response)
+}
+
+fn to_response<T: Serialize + 'static>(response: T) -> Response {
     // Status 202 tells a caller of `lock` with `poll` that it is still in the queue, and must call again.
     let lock = (&response as &dyn Any).downcast_ref::<v1::LockResponse>();
     let is_queued = lock.is_some_and(|lock| lock.queue_position > 0);
-    Ok(document(if is_queued { StatusCode::ACCEPTED } else { StatusCode::OK }, JSON, &response))
+    document(if is_queued { StatusCode::ACCEPTED } else { StatusCode::OK }, JSON, &response)
+}
+
+async fn route_call(State(api): State<Api>, Path(operation): Path<String>, request: Request) -> Response {
+    call(&api, &operation, request).await
 }
 
 /// Handles `/v1/<operation>`.
-async fn call(State(api): State<Api>, Path(operation): Path<String>, request: Request) -> Response {
+pub(super) async fn call(api: &Api, operation: &str, request: Request) -> Response {
     let (head, body) = request.into_parts();
     // Converting a page of a list to JSON takes long, and many such requests at once would delay Raft's heartbeats. So each
     // principal runs only one list request at a time.
     let is_list = operation.starts_with("list_") || operation == "get_history";
     let principal = head.extensions.get::<Authenticated>().map(|found| &found.caller.principal);
-    let share = api.coordinator.shares.of(principal);
-    let _turn = if is_list { Some(share.json_list.lock().await) } else { None };
+    let share = is_list.then(|| api.coordinator.shares.of(principal));
+    let _turn = match &share {
+        Some(share) => Some(share.json_list.lock().await),
+        None => None,
+    };
     let bytes;
     let input = match head.method {
         Method::GET | Method::HEAD => Input::Query(head.uri.query().unwrap_or_default()),
-        Method::POST => match read_call(&api, &operation, &head.headers, body).await {
+        Method::POST => match read_call(api, operation, &head.headers, body).await {
             Ok(read) => {
                 bytes = read;
                 Input::Json(&bytes)
@@ -155,7 +186,7 @@ async fn call(State(api): State<Api>, Path(operation): Path<String>, request: Re
         },
         _ => return problem(&unknown_call(&head.method, head.uri.path())),
     };
-    match operations::call_json(&api, &head.extensions, &operation, input).await {
+    match operations::call_json(api, &head.extensions, operation, input).await {
         Some(Ok(response)) => response,
         Some(Err(error)) => problem(&error),
         None => problem(&unknown_call(&head.method, head.uri.path())),

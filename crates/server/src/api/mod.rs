@@ -16,6 +16,7 @@ pub(crate) mod compat;
 mod console;
 pub mod decoders;
 mod document;
+pub(crate) mod entrance;
 pub(crate) mod grpc_health;
 mod health;
 pub(crate) mod http;

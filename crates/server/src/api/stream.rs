@@ -69,7 +69,7 @@ async fn read(
         let frame = tokio::select! {
             error = &mut revoked => Some(Err(error::status(&error))),
             frame = frames.next() => frame,
-            () = response_dropped.cancelled() => return,
+            () = response_dropped.cancelled() => return stream.flush().await,
         };
         let ended = match frame {
             Some(Ok(frame)) => handle(&api, client, &stream, frame).await.err(),
@@ -77,6 +77,7 @@ async fn read(
             None => Some(Status::ok("")),
         };
         if let Some(status) = ended {
+            stream.flush().await;
             stream.queue.end(status);
             return;
         }

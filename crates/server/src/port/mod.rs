@@ -1,6 +1,6 @@
 //! Protects the ports of a node from callers that would use up its file descriptors or its memory.
 //!
-//! [`protect`] is the outermost layer of the client port and the metrics port. It refuses requests from the web pages of other
+//! [`Protection`] is the outermost layer of the client port and the metrics port. It refuses requests from the web pages of other
 //! sites ([`origin`]). It limits the size of requests ([`request_body`], [`items`]), and the memory for responses that the client
 //! hasn't read ([`exchange`]).
 //!
@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use axum::Router as Routes;
 use axum::extract::{Request, State};
-use axum::middleware::{Next, from_fn, from_fn_with_state};
+use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use palisade_host::{ConnectionControl, Remote};
@@ -29,6 +29,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::exchange::Exchange;
 use self::origin::Origins;
+use self::unread_body::BodyWatch;
 use crate::config::ServerConfig;
 use crate::coordinator::{Authenticated, Coordinator};
 use crate::error;
@@ -70,41 +71,58 @@ pub(crate) struct CountAs(pub(crate) &'static str);
 /// Returns the function that writes an error in the protocol of a request.
 pub(crate) type ErrorFormat = fn(&Request) -> fn(v1::Error) -> Response;
 
-struct Protection {
+pub(crate) struct Protection {
     error_format: ErrorFormat,
     config: Arc<ServerConfig>,
     origins: Origins,
     strangers: Arc<Share>,
 }
 
-/// Adds the protection to all routes of the port at `address`.
-pub(crate) fn protect(
-    routes: Routes,
-    coordinator: &Coordinator,
-    address: SocketAddr,
-    error_format: ErrorFormat,
-) -> Routes {
-    let config = coordinator.config.clone();
-    let origins = Origins::new(&config, address);
-    let protection = Protection { error_format, config, origins, strangers: coordinator.shares.of(None) };
-    routes.layer(from_fn_with_state(Arc::new(protection), serve)).layer(from_fn(unread_body::announce_close))
-}
+impl Protection {
+    /// Creates the protection of the port at `address`.
+    pub(crate) fn new(
+        coordinator: &Coordinator,
+        address: SocketAddr,
+        error_format: ErrorFormat,
+    ) -> Arc<Self> {
+        let config = coordinator.config.clone();
+        let origins = Origins::new(&config, address);
+        Arc::new(Self { error_format, config, origins, strangers: coordinator.shares.of(None) })
+    }
 
-async fn serve(State(protection): State<Arc<Protection>>, mut request: Request, next: Next) -> Response {
-    let Some(remote) = request.extensions().get::<Remote>() else {
-        return StatusCode::INTERNAL_SERVER_ERROR.into_response();
-    };
-    remote.connection.note_request();
-    let counted = classify(request.extensions().get().map_or(request.uri().path(), |CountAs(path)| path));
-    let exchange = Exchange::new(remote.connection.clone(), counted, protection.strangers.clone());
-    let response = match protection.origins.check(&request) {
-        Err(reason) => (protection.error_format)(&request)(ErrorName::PermissionDenied.error(&reason)),
-        Ok(()) => {
-            request.extensions_mut().insert(exchange.clone());
-            next.run(request_body::limit(request, &exchange, &protection.config.api_limits)).await
+    pub(crate) fn add_to(self: Arc<Self>, routes: Routes) -> Routes {
+        routes.layer(from_fn_with_state(
+            self,
+            async |State(protection): State<Arc<Self>>, request: Request, next: Next| {
+                protection.serve(request, |request| next.run(request)).await
+            },
+        ))
+    }
+
+    /// Passes a request to `next`, unless it is refused.
+    pub(crate) async fn serve<F>(&self, mut request: Request, next: impl FnOnce(Request) -> F) -> Response
+    where
+        F: Future<Output = Response>,
+    {
+        let Some(remote) = request.extensions().get::<Remote>() else {
+            return StatusCode::INTERNAL_SERVER_ERROR.into_response();
+        };
+        remote.connection.note_request();
+        let counted = classify(request.extensions().get().map_or(request.uri().path(), |CountAs(path)| path));
+        let exchange = Exchange::new(remote.connection.clone(), counted, self.strangers.clone());
+        let body_watch = BodyWatch::start(&mut request);
+        let mut response = match self.origins.check(&request) {
+            Err(reason) => (self.error_format)(&request)(ErrorName::PermissionDenied.error(&reason)),
+            Ok(()) => {
+                request.extensions_mut().insert(exchange.clone());
+                next(request_body::limit(request, &exchange, &self.config.api_limits)).await
+            }
+        };
+        if let Some(body_watch) = body_watch {
+            body_watch.announce_close_if_unread(&mut response, &exchange.connection);
         }
-    };
-    response.map(|body| exchange.count_response(body))
+        response.map(|body| exchange.count_response(body))
+    }
 }
 
 /// Returns the kind of limit that a request with this path counts against.

@@ -10,32 +10,39 @@ use std::task::Poll;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{HeaderValue, Version, header};
-use axum::middleware::Next;
 use axum::response::Response;
 use futures_util::{StreamExt, stream};
-use palisade_host::Remote;
+use palisade_host::ConnectionControl;
 
-pub(super) async fn announce_close(request: Request, next: Next) -> Response {
-    let headers = request.headers();
-    let has_body = || {
-        headers.contains_key(header::TRANSFER_ENCODING)
-            || headers.get(header::CONTENT_LENGTH).is_some_and(|length| length != "0")
-    };
-    if request.version() >= Version::HTTP_2 || !has_body() {
-        return next.run(request).await;
+/// Knows whether the body of an HTTP/1 request has been read to its end.
+pub(super) struct BodyWatch(Arc<AtomicBool>);
+
+impl BodyWatch {
+    /// Returns `None` if the request has no body, or if its connection survives an unread one.
+    pub(super) fn start(request: &mut Request) -> Option<Self> {
+        let headers = request.headers();
+        let has_body = || {
+            headers.contains_key(header::TRANSFER_ENCODING)
+                || headers.get(header::CONTENT_LENGTH).is_some_and(|length| length != "0")
+        };
+        if request.version() >= Version::HTTP_2 || !has_body() {
+            return None;
+        }
+        let was_read = Arc::new(AtomicBool::new(false));
+        let at_end = Arc::clone(&was_read);
+        let end = stream::poll_fn(move |_| {
+            at_end.store(true, Ordering::Relaxed);
+            Poll::Ready(None)
+        });
+        let body = std::mem::take(request.body_mut());
+        *request.body_mut() = Body::from_stream(body.into_data_stream().chain(end));
+        Some(Self(was_read))
     }
-    let connection = request.extensions().get::<Remote>().map(|remote| remote.connection.clone());
-    let was_read = Arc::new(AtomicBool::new(false));
-    let at_end = Arc::clone(&was_read);
-    let end = stream::poll_fn(move |_| {
-        at_end.store(true, Ordering::Relaxed);
-        Poll::Ready(None)
-    });
-    let mut response =
-        next.run(request.map(|body| Body::from_stream(body.into_data_stream().chain(end)))).await;
-    if !was_read.load(Ordering::Relaxed) {
-        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
-        connection.inspect(|connection| connection.linger());
+
+    pub(super) fn announce_close_if_unread(self, response: &mut Response, connection: &ConnectionControl) {
+        if !self.0.load(Ordering::Relaxed) {
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+            connection.linger();
+        }
     }
-    response
 }

@@ -1,6 +1,6 @@
 //! Signs the sequencers of a unary call after the leader has responded to it, and many of them on another thread.
 //!
-//! A node has one thread for all requests, and with the batches of the HTTP clients, signatures would take a quarter of its time.
+//! Without I/O threads, one thread handles all requests, and with the batches of the HTTP clients, signatures would take a quarter of its time.
 //! The leader decides what is signed, in log order. Only the call's own response waits for the signatures.
 
 use std::collections::HashMap;
@@ -14,7 +14,7 @@ use tokio::sync::Semaphore;
 
 use super::Signer;
 
-/// Fewer sequencers are signed or verified on the request thread, because waking another thread would add about as much latency.
+/// Fewer sequencers are signed or verified on the calling thread, because waking another thread would add about as much latency.
 pub(super) const ELSEWHERE_MIN: usize = 8;
 
 /// The sequencer for one part of a grant, without its signature.

@@ -21,11 +21,13 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 
+use super::intake::{Intake, Lane};
 use super::{ClientQueue, Deliver, StreamKind};
 use crate::api::Operation;
 use crate::coordinator::{ClientStream, Coordinator};
 use crate::dns::no_leader_error;
 use crate::error;
+use crate::io_threads::Wakeups;
 
 /// The destination of the frames of clients.
 #[derive(Clone)]
@@ -61,6 +63,9 @@ pub(crate) struct Router {
     current: RwLock<CurrentRoute>,
     streams: Mutex<BTreeMap<u64, Weak<EdgeStream>>>,
     next_stream: AtomicU64,
+    /// These two connect the I/O threads with the request thread. Without I/O threads, both are `None`.
+    intake: Option<Intake>,
+    wakeups: Option<Arc<Wakeups>>,
 }
 
 impl Router {
@@ -70,10 +75,16 @@ impl Router {
         (leader.is_self || !leader.client_address.is_empty()) && coordinator.has_quorum()
     }
 
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(intake: Option<Intake>, wakeups: Option<Arc<Wakeups>>) -> Self {
         let leader = v1::Leader { generation: 1, ..v1::Leader::default() };
         let current = CurrentRoute { route: Route::NoLeader, leader };
-        Self { current: RwLock::new(current), streams: Mutex::default(), next_stream: AtomicU64::new(1) }
+        Self {
+            current: RwLock::new(current),
+            streams: Mutex::default(),
+            next_stream: AtomicU64::new(1),
+            intake,
+            wakeups,
+        }
     }
 
     pub(crate) fn leader(&self) -> v1::Leader {
@@ -136,12 +147,13 @@ impl Router {
         let share = coordinator.shares.of(Some(&caller.principal));
         let stream = Arc::new(EdgeStream {
             id: self.next_stream.fetch_add(1, Ordering::Relaxed),
-            queue: Arc::new(ClientQueue::new(window, current.leader.clone(), share)),
+            queue: Arc::new(ClientQueue::new(window, share, self.wakeups.clone())),
             caller,
             kind,
             coordinator: coordinator.clone(),
             router: self.clone(),
             unanswered: AtomicUsize::new(0),
+            lane: Lane::new(),
             link: Mutex::new(LeaderLink { generation: 0, client_stream: None }),
         });
         self.streams.lock().insert(stream.id, Arc::downgrade(&stream));
@@ -188,6 +200,7 @@ pub(crate) struct EdgeStream {
     router: Arc<Router>,
     /// Requests without a response, as of the last frame.
     unanswered: AtomicUsize,
+    lane: Lane,
     link: Mutex<LeaderLink>,
 }
 
@@ -229,7 +242,6 @@ impl EdgeStream {
     /// Handles a frame from the client. An error means that the client broke the limits of its stream, which ends with
     /// this status.
     pub(crate) async fn frame(&self, mut frame: ClientFrame) -> Result<(), tonic::Status> {
-        let received = self.coordinator.host.clock.now();
         let limits = &self.coordinator.config.api_limits;
         if frame.requests.len() > limits.frame_requests_max {
             let text = format!(
@@ -241,14 +253,15 @@ impl EdgeStream {
         }
         let (generation, route) = {
             let current = self.router.current.read();
+            // The client sent this frame before it learned of the current leader. It will repeat the requests. Frames
+            // with generation 0, for example those of unary calls, are never dropped here.
+            if frame.generation != 0 && frame.generation != current.leader.generation {
+                return Ok(());
+            }
+            // Count while the route is locked, because a new route resets the count from another thread.
+            self.count_requests(frame.requests.len())?;
             (current.leader.generation, current.route.clone())
         };
-        // The client sent this frame before it learned of the current leader. It will repeat the requests. Frames
-        // with generation 0, for example those of unary calls, are never dropped here.
-        if frame.generation != 0 && frame.generation != generation {
-            return Ok(());
-        }
-        self.count_requests(frame.requests.len())?;
         // The principal has too many unread responses on this node, so refuse the reads that would add large ones.
         if self.queue.is_buffer_full()? {
             self.refuse(
@@ -276,7 +289,7 @@ impl EdgeStream {
                     link.client_stream.clone().filter(|_| link.generation == generation)
                 };
                 if let Some(client_stream) = client_stream {
-                    self.coordinator.handle(&client_stream, frame, received).await;
+                    self.pass_to_coordinator(client_stream, frame).await;
                 }
             }
             Route::Remote(relay) => {
@@ -290,6 +303,19 @@ impl EdgeStream {
             }
         }
         Ok(())
+    }
+
+    async fn pass_to_coordinator(&self, stream: Arc<ClientStream>, frame: ClientFrame) {
+        match &self.router.intake {
+            Some(intake) => intake.send(&self.lane, stream, frame).await,
+            // On one thread, the queue would only cost throughput.
+            None => self.coordinator.handle(&stream, frame, self.coordinator.host.clock.now()).await,
+        }
+    }
+
+    /// Waits until all frames have been handled. Dropping the stream earlier would discard them.
+    pub(crate) async fn flush(&self) {
+        self.lane.flush().await;
     }
 
     /// Refuses the requests of a frame, but still handles its keepalive, so that a client never loses its lease because
@@ -320,9 +346,8 @@ impl EdgeStream {
     fn count_requests(&self, requests: usize) -> Result<(), tonic::Status> {
         let window = self.coordinator.config.api_limits.stream_requests_max as usize;
         let answered = self.queue.take_answered();
-        let before = self.unanswered.load(Ordering::Relaxed).saturating_sub(answered);
-        let now = before + requests;
-        self.unanswered.store(now, Ordering::Relaxed);
+        let count = |before: usize| before.saturating_sub(answered) + requests;
+        let now = count(self.unanswered.update(Ordering::Relaxed, Ordering::Relaxed, count));
         if now > window {
             let text = format!("this stream has {now} unanswered requests; the limit is {window}");
             return Err(tonic::Status::resource_exhausted(text));

@@ -5,10 +5,12 @@
 //! gRPC stream, the *relay* (`forward.rs`).
 
 mod edge;
+mod intake;
 mod kind;
 mod queue;
 
 pub(crate) use edge::{EdgeStream, Route, Router};
+pub(crate) use intake::Intake;
 pub(crate) use kind::StreamKind;
 pub(crate) use queue::{ClientQueue, Deliver, FRAME_BYTES, Frames, LARGE_BYTES, refuse_without_room};
 

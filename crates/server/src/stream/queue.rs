@@ -11,12 +11,14 @@
 
 use std::collections::VecDeque;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use palisade_proto::v1::{self, ServerFrame};
 use parking_lot::Mutex;
 use prost::Message;
 
+use crate::io_threads::Wakeups;
 use crate::shares::{Buffered, Share};
 use crate::signer::Unsigned;
 
@@ -53,6 +55,8 @@ pub(crate) struct ClientQueue {
     inner: Mutex<Inner>,
     /// Only a unary call has any.
     pub(crate) unsigned: Mutex<Vec<Unsigned>>,
+    /// Set if the transport runs on another thread.
+    wakeups: Option<Arc<Wakeups>>,
 }
 
 #[derive(Default)]
@@ -151,10 +155,10 @@ pub(super) fn too_slow() -> tonic::Status {
 }
 
 impl ClientQueue {
-    /// Returns a queue whose first frame has the limit of unanswered requests and the current leader.
-    pub(crate) fn new(window: u32, leader: v1::Leader, share: std::sync::Arc<Share>) -> Self {
-        let inner = Inner { window, leader: Some(leader), unread: Buffered::new(share), ..Inner::default() };
-        Self { inner: Mutex::new(inner), unsigned: Mutex::default() }
+    /// Returns a queue whose first frame has the limit of unanswered requests. Call `leader` before the transport reads it.
+    pub(crate) fn new(window: u32, share: Arc<Share>, wakeups: Option<Arc<Wakeups>>) -> Self {
+        let inner = Inner { window, unread: Buffered::new(share), ..Inner::default() };
+        Self { inner: Mutex::new(inner), unsigned: Mutex::default(), wakeups }
     }
 
     /// Sends a change of the leader. The client then repeats its unanswered requests.
@@ -174,8 +178,10 @@ impl ClientQueue {
             change(&mut inner);
             inner.waker.take()
         };
-        if let Some(waker) = waker {
-            waker.wake();
+        match (waker, &self.wakeups) {
+            (Some(waker), Some(wakeups)) => wakeups.add(waker),
+            (Some(waker), None) => waker.wake(),
+            (None, _) => {}
         }
     }
 
@@ -262,7 +268,7 @@ impl Deliver for ClientQueue {
 
 /// The transport's end of a queue.
 pub(crate) struct Frames {
-    pub(crate) queue: std::sync::Arc<ClientQueue>,
+    pub(crate) queue: Arc<ClientQueue>,
     /// Stops the task that reads the client's frames when the transport drops this value.
     pub(crate) _open: tokio_util::sync::DropGuard,
 }

@@ -4,28 +4,27 @@
 //! state that all tasks share. It then starts the servers for peers, clients and metrics. `Node::run_tasks` starts the background
 //! tasks. A task that finds a fatal problem reports a `Failure`, which `Node::failed` returns.
 
+mod servers;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use palisade_core::ids::NodeId;
-use palisade_host::{BoxFuture, Host, Incoming};
-use palisade_proto::raft::v1::relay_server::RelayServer;
+use palisade_host::{BoxFuture, Host};
 use palisade_raft::{Observer, Replica, ReplicaConfig};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::api::grpc_health::GrpcHealth;
-use crate::api::{Api, compat, http};
 use crate::config::{ServerConfig, Storage};
 use crate::coordinator::Coordinator;
 use crate::dns;
 use crate::failure::{Failure, NodeError};
 use crate::fitness;
-use crate::forward::RelayService;
+use crate::io_threads::IoThreads;
 use crate::keyring::Keyring;
 use crate::leadership;
 use crate::lease_proposer;
@@ -40,15 +39,11 @@ use crate::state_check::StateCheck;
 use crate::status;
 use crate::storage::{self, NodeStorage};
 use crate::storage_checks;
-use crate::stream::Router;
+use crate::stream::{Intake, Router};
 use crate::trace;
 use crate::upgrade;
 use crate::watches::Watches;
 
-/// A connection to a client that died is detected within twice this time.
-const CLIENT_KEEPALIVE: Duration = Duration::from_secs(10);
-/// A connection to a peer that died is detected within twice this time.
-const PEER_KEEPALIVE: Duration = Duration::from_secs(2);
 /// A stopping leader tries to transfer the leadership for this time.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 /// When the node stops, pending responses may take this long to be sent.
@@ -66,6 +61,7 @@ pub struct Node {
     router: Arc<Router>,
     state_check: Arc<StateCheck>,
     tasks: JoinSet<()>,
+    io_threads: Option<IoThreads>,
     listeners: CancellationToken,
     failure: watch::Receiver<Option<Failure>>,
 }
@@ -79,7 +75,9 @@ impl Node {
     /// Restarts the node after a panic in the Raft log. The effect is that of `kill -9` and a new start from the disk, but the
     /// process and the addresses stay the same. All streams end, and clients repeat their requests here or at another node.
     pub async fn start_again(self) -> Result<Self, NodeError> {
-        let Self { client_address, peer_address, coordinator, router, mut tasks, listeners, .. } = self;
+        let Self {
+            client_address, peer_address, coordinator, router, mut tasks, io_threads, listeners, ..
+        } = self;
         router.end_all(&tonic::Status::unavailable("this node restarts; connect to another one"));
         coordinator.watches.stop();
         listeners.cancel();
@@ -90,7 +88,7 @@ impl Node {
         config.peer_listen = peer_address.to_string();
         let (host, log_restarts) = (coordinator.host.clone(), coordinator.metrics.log_restarts.get() + 1);
         // Close the data directory, so that the restarted node can open it.
-        drop((coordinator, router));
+        drop((io_threads, coordinator, router));
         let deadline = Instant::now() + RELEASE_WAIT;
         loop {
             match Self::open_and_start(config.clone(), host.clone(), log_restarts).await {
@@ -133,6 +131,8 @@ impl Node {
         let config = keyring.config.clone();
         let node = storage::identity(&config, &host, &storage).await?;
         keyring.check_cluster(storage.engine.identity().and_then(|identity| identity.cluster_id))?;
+        let io_threads = IoThreads::start(config.io_threads, &host.clock)
+            .map_err(|source| NodeError::Listen { address: config.listen.clone(), source })?;
         let client_listener = listen(&host, &config.listen).await?;
         let peer_listener = listen(&host, &config.peer_listen).await?;
         let client_address = bound_address(&config.listen, client_listener.local_addr())?;
@@ -169,14 +169,16 @@ impl Node {
         // needs the observer. So the observer gets the coordinator only now.
         let _ = coordinator_slot.set(coordinator.clone());
 
+        let (intake, take_frames) = io_threads.is_some().then(|| Intake::new(coordinator.clone())).unzip();
         let (failed, failure) = watch::channel(None);
         let mut node = Self {
             client_address,
             peer_address,
             coordinator,
-            router: Arc::new(Router::new()),
+            router: Arc::new(Router::new(intake, io_threads.as_ref().map(|io| io.wakeups.clone()))),
+            io_threads,
             state_check,
-            tasks: JoinSet::new(),
+            tasks: take_frames.into_iter().collect(),
             listeners: CancellationToken::new(),
             failure,
         };
@@ -188,66 +190,6 @@ impl Node {
         }
         node.run_tasks(failed);
         Ok(node)
-    }
-
-    fn serve_peers(&mut self, listener: Box<dyn palisade_host::Listener>, failed: FailureSender) {
-        let relay = RelayService { coordinator: self.coordinator.clone(), router: self.router.clone() };
-        let relay = RelayServer::new(relay)
-            .max_decoding_message_size(crate::forward::MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(crate::forward::MESSAGE_BYTES_MAX);
-        let server = palisade_host::server(self.coordinator.replica.stretch(PEER_KEEPALIVE))
-            .layer(tower::util::MapRequestLayer::new(port::trust_peer))
-            .add_service(self.coordinator.replica.peer_server())
-            .add_service(relay)
-            .add_service(self.state_check.server(self.coordinator.replica.clone()))
-            .serve_with_incoming_shutdown(
-                Incoming::at_most(port::PEER_CONNECTIONS_MAX, listener)
-                    .with_tls(self.coordinator.keyring.peer_port.clone()),
-                self.listeners.clone().cancelled_owned(),
-            );
-        self.tasks.spawn(report_failure(server, failed, "peers"));
-    }
-
-    fn serve_clients(
-        &mut self,
-        listener: Box<dyn palisade_host::Listener>,
-        failed: FailureSender,
-    ) -> Result<(), NodeError> {
-        let api = Api::new(self.coordinator.clone(), self.router.clone());
-        let health = tonic_health::server::HealthReporter::new();
-        let grpc = api.grpc().map_err(|why| NodeError::Descriptors(why.to_string()))?;
-        let grpc = grpc.add_service(GrpcHealth::server(health.clone())).into_axum_router();
-        let routes = http::routes(grpc, &api, compat::add_calls);
-        let routes = port::protect(routes, &self.coordinator, self.client_address, http::error_format);
-        let server = palisade_host::server_for_clients(CLIENT_KEEPALIVE)
-            .add_routes(compat::adapt(routes).into())
-            .serve_with_incoming_shutdown(
-                Incoming::at_most(self.coordinator.config.api_limits.connections_max, listener)
-                    .with_tls(self.coordinator.keyring.client_port.clone()),
-                self.listeners.clone().cancelled_owned(),
-            );
-        self.tasks.spawn(report_failure(server, failed, "clients"));
-        self.tasks.spawn(api.clone().catch_up_after_start());
-        self.tasks.spawn(api.report_health(health));
-        Ok(())
-    }
-
-    fn serve_metrics(
-        &mut self,
-        address: SocketAddr,
-        listener: Box<dyn palisade_host::Listener>,
-        failed: FailureSender,
-    ) {
-        let routes = http::metrics_routes(Api::new(self.coordinator.clone(), self.router.clone()));
-        let server = palisade_host::server_for_clients(CLIENT_KEEPALIVE)
-            .add_routes(
-                compat::adapt(port::protect(routes, &self.coordinator, address, http::error_format)).into(),
-            )
-            .serve_with_incoming_shutdown(
-                Incoming::at_most(port::METRICS_CONNECTIONS_MAX, listener),
-                self.listeners.clone().cancelled_owned(),
-            );
-        self.tasks.spawn(report_failure(server, failed, "metrics"));
     }
 
     fn run_tasks(&mut self, failed: FailureSender) {
@@ -382,15 +324,4 @@ fn open_keyring(mut config: ServerConfig) -> Result<Arc<Keyring>, NodeError> {
     config.check()?;
     port::fit_connections(&mut config, palisade_host::open_files_max());
     Ok(Arc::new(Keyring::open(Arc::new(config))?))
-}
-
-/// Runs a server, and reports its error as a failure of the node. `what` names the port.
-async fn report_failure(
-    server: impl Future<Output = Result<(), tonic::transport::Error>>,
-    failed: FailureSender,
-    what: &'static str,
-) {
-    if let Err(why) = server.await {
-        failed.send_replace(Some(Failure::Listener(format!("{what}: {why}"))));
-    }
 }

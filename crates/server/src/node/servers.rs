@@ -1,0 +1,103 @@
+//! Starts the servers of a node's ports: for peers, for clients and for metrics.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use palisade_host::Incoming;
+use palisade_proto::raft::v1::relay_server::RelayServer;
+use tokio::runtime::Handle;
+
+use super::{FailureSender, Node};
+use crate::api::entrance::Entrance;
+use crate::api::grpc_health::GrpcHealth;
+use crate::api::{Api, compat, http};
+use crate::failure::{Failure, NodeError};
+use crate::forward::RelayService;
+use crate::port::{self, Protection};
+
+/// A connection to a client that died is detected within twice this time.
+const CLIENT_KEEPALIVE: Duration = Duration::from_secs(10);
+/// A connection to a peer that died is detected within twice this time.
+const PEER_KEEPALIVE: Duration = Duration::from_secs(2);
+
+impl Node {
+    pub(super) fn serve_peers(&mut self, listener: Box<dyn palisade_host::Listener>, failed: FailureSender) {
+        let relay = RelayService { coordinator: self.coordinator.clone(), router: self.router.clone() };
+        let relay = RelayServer::new(relay)
+            .max_decoding_message_size(crate::forward::MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(crate::forward::MESSAGE_BYTES_MAX);
+        let server = palisade_host::server(self.coordinator.replica.stretch(PEER_KEEPALIVE))
+            .layer(tower::util::MapRequestLayer::new(port::trust_peer))
+            .add_service(self.coordinator.replica.peer_server())
+            .add_service(relay)
+            .add_service(self.state_check.server(self.coordinator.replica.clone()))
+            .serve_with_incoming_shutdown(
+                Incoming::at_most(port::PEER_CONNECTIONS_MAX, listener)
+                    .with_tls(self.coordinator.keyring.peer_port.clone()),
+                self.listeners.clone().cancelled_owned(),
+            );
+        self.tasks.spawn(report_failure(server, failed, "peers"));
+    }
+
+    pub(super) fn serve_clients(
+        &mut self,
+        listener: Box<dyn palisade_host::Listener>,
+        failed: FailureSender,
+    ) -> Result<(), NodeError> {
+        let api = Api::new(self.coordinator.clone(), self.router.clone());
+        let health = tonic_health::server::HealthReporter::new();
+        let grpc = api.grpc().map_err(|why| NodeError::Descriptors(why.to_string()))?;
+        let grpc = grpc.add_service(GrpcHealth::server(health.clone())).into_axum_router();
+        let routes = http::routes(grpc, &api, compat::add_calls);
+        let protection = Protection::new(&self.coordinator, self.client_address, http::error_format);
+        let routes = compat::adapt(protection.clone().add_to(routes)).with_state(());
+        let request_thread = self.io_threads.is_some().then(Handle::current);
+        let entrance = Arc::new(Entrance { api: api.clone(), protection, routes, request_thread });
+        let io = self.io_threads.as_ref().map_or_else(Handle::current, |threads| threads.handle.clone());
+        let incoming = {
+            // Accepted sockets belong to the runtime of the accept loop.
+            let _entered = io.enter();
+            Incoming::at_most(self.coordinator.config.api_limits.connections_max, listener)
+        };
+        let server = palisade_host::server_for_clients(CLIENT_KEEPALIVE).serve_with_incoming_shutdown(
+            tower::service_fn(move |request| entrance.clone().serve(request)),
+            incoming.with_tls(self.coordinator.keyring.client_port.clone()),
+            self.listeners.clone().cancelled_owned(),
+        );
+        self.tasks.spawn_on(report_failure(server, failed, "clients"), &io);
+        self.tasks.spawn(api.clone().catch_up_after_start());
+        self.tasks.spawn(api.report_health(health));
+        Ok(())
+    }
+
+    pub(super) fn serve_metrics(
+        &mut self,
+        address: SocketAddr,
+        listener: Box<dyn palisade_host::Listener>,
+        failed: FailureSender,
+    ) {
+        let routes = http::metrics_routes(Api::new(self.coordinator.clone(), self.router.clone()));
+        let server = palisade_host::server_for_clients(CLIENT_KEEPALIVE)
+            .add_routes(
+                compat::adapt(Protection::new(&self.coordinator, address, http::error_format).add_to(routes))
+                    .into(),
+            )
+            .serve_with_incoming_shutdown(
+                Incoming::at_most(port::METRICS_CONNECTIONS_MAX, listener),
+                self.listeners.clone().cancelled_owned(),
+            );
+        self.tasks.spawn(report_failure(server, failed, "metrics"));
+    }
+}
+
+/// Runs a server, and reports its error as a failure of the node. `what` names the port.
+async fn report_failure(
+    server: impl Future<Output = Result<(), tonic::transport::Error>>,
+    failed: FailureSender,
+    what: &'static str,
+) {
+    if let Err(why) = server.await {
+        failed.send_replace(Some(Failure::Listener(format!("{what}: {why}"))));
+    }
+}

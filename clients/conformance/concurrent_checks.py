@@ -1,6 +1,7 @@
 """Checks a resource whose request handlers verify sequencers through one shared client (docs/internals/checks.md)."""
 
 import json
+import socket
 import threading
 import time
 from concurrent.futures import wait
@@ -221,3 +222,21 @@ def concurrent_checks_time_out_together(test):
     for call in calls:
         call.fails_with("UNAVAILABLE")
     assert not check(resource, {"sequencer": "", "lock": test.name}).result()["current"]
+
+
+@scenario
+def concurrent_checks_reconnect_while_all_batches_are_in_flight(test):
+    """The client's limit on batches must not also keep those batches from opening connections."""
+    proxy, resource = actor_behind_a_proxy(test)
+    closed = []
+
+    def close_under_the_first_batches(connection):
+        wait_until_queued()
+        if len(connection.fields.get("items", [])) > 1 and len(closed) < 2:
+            closed.append(connection)
+            connection.connection.shutdown(socket.SHUT_RDWR)
+
+    proxy.refusal = close_under_the_first_batches
+    calls = [check(resource, {"sequencer": "x" * 4096, "lock": test.name}) for _ in range(100)]
+    assert not any(call.result()["current"] for call in calls)
+    assert closed

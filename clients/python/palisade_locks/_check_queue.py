@@ -87,7 +87,8 @@ class CheckQueue:
             check.outcome.fail(copy.copy(error))
 
     async def _send_all(self) -> None:
-        self._permits = self._permits or self.engine.pool.permit(self._nodes.context.endpoints[0], "check")
+        # A call connects under a permit that is named after its operation, so "check" would deadlock here.
+        self._permits = self._permits or self.engine.pool.permit(self._nodes.context.endpoints[0], "check queue")
         try:
             while self._unsent:
                 async with self._permits:

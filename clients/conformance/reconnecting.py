@@ -4,6 +4,7 @@ import threading
 import time
 
 from cluster import NODES, free_port, wait_until
+from concurrent_checks import resource_behind_a_relay, wait_until_queued
 from proxies import actor_behind_a_proxy
 from scenario import MEDIUM_TTL, Skipped, scenario
 
@@ -48,6 +49,18 @@ def standby_stays_open_during_an_election(test):
             waiting = actor.lock(f"{test.name}/other")
             time.sleep(1.5)
         waiting.result()
+
+
+@scenario
+def call_with_a_stalled_handshake_uses_a_connection_that_has_become_idle(test):
+    """After a failover, a renewal and another call can need the only standby connection at the same moment."""
+    relay, actor = resource_behind_a_relay(test)
+    actor.send("holder", name=test.name).result()
+    with relay.handshakes_held_back():
+        with relay.responses_held_back():
+            calls = [actor.send("holder", name=test.name) for _ in range(2)]
+            wait_until_queued()
+        assert [call.result()["holder"] for call in calls] == [None, None]
 
 
 @scenario

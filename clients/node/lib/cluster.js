@@ -106,9 +106,10 @@ export class Cluster {
           const delay = node?.tokenBase && isFallback ? Math.min(hedgeDelay, HEDGE_DELAY_MAX_MS) / 4 : hedgeDelay;
           nextCopy = setTimeout(sendCopy, delay);
           if (!node) return;
-          if (node.openCopies > 1) this.#transport.avoid(node.endpoint, isPoll);
+          if (node.openCopies === 1) node.isSent = false;
+          else if (!this.#canOvertakeHandshake(node, isPoll)) this.#transport.avoid(node.endpoint, isPoll);
           const began = now().steady;
-          const outcome = await this.#transport.post(node, operation, content, copyLimits);
+          const outcome = await this.#transport.post(node, operation, content, copyLimits, () => (node.isSent = true));
           if (hasEnded) return;
           if (!outcome.error || outcome.isFinal) {
             if (isFallback) this.#members.preferred = node.endpoint;
@@ -164,6 +165,11 @@ export class Cluster {
   #keepsConnection({ endpoint }, { status, isFromCluster }, callAge, hedgeDelay) {
     const patience = this.#members.isNode(endpoint) ? ELECTION_PATIENCE_MS : Math.min(BALANCER_PATIENCE_MS, hedgeDelay);
     return status === 429 || (status >= 500 && isFromCluster && callAge < patience);
+  }
+
+  /** Returns whether another call has freed a connection while this one is still connecting. That connection works. */
+  #canOvertakeHandshake(node, isPoll) {
+    return !node.isSent && this.#transport.hasIdle(node.endpoint, isPoll);
   }
 
   /** Explains a call that has no failed copy yet, because its DNS lookups are still running. */

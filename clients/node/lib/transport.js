@@ -50,6 +50,11 @@ export class Transport {
     closeIdle(isPoll ? route.polls : route.calls);
   }
 
+  hasIdle(endpoint, isPoll) {
+    const route = this.#route(endpoint);
+    return Object.values((isPoll ? route.polls : route.calls).freeSockets).flat().length > 0;
+  }
+
   /** Returns the endpoint's `HostName`, or undefined for an IP address. */
   nameOf(endpoint) {
     return this.#route(endpoint).name;
@@ -64,8 +69,9 @@ export class Transport {
    *
    * `sent` is when the request was sent. `isFinal` means that every node would return this error. `mayHaveArrived` means that the
    * request may have taken effect. `isFromCluster` is added if a node has accepted the request as meant for its cluster.
+   * `onSent` is called when the request has a connection whose handshake is complete.
    */
-  async post({ endpoint, tokenBase }, operation, content, { signal, timeout, isPoll }) {
+  async post({ endpoint, tokenBase }, operation, content, { signal, timeout, isPoll }, onSent = () => {}) {
     const sent = now();
     let request, socket;
     const abort = () => request.destroy(new Error("it didn't respond in time"));
@@ -82,6 +88,8 @@ export class Transport {
       if (this.#settings.token) request.setHeader("Authorization", `Bearer ${this.#settings.token}`);
       request.on("socket", (assigned) => {
         socket = assigned;
+        if (this.#connected.has(socket)) onSent();
+        else socket.once(this.#settings.secureContext ? "secureConnect" : "connect", onSent);
         // A new socket doesn't know yet whether its address is a remembered one.
         if (this.#connected.has(socket)) this.#send(request, socket, content);
         else socket.once("connect", () => this.#send(request, socket, content));

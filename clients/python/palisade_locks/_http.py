@@ -100,6 +100,9 @@ class Pool:
                 return connection
         return None
 
+    def has_idle(self, endpoint: str, context: Context, *, is_poll: bool) -> bool:
+        return any((each.endpoint, each.context, each.is_poll) == (endpoint, context, is_poll) for each in self._idle)
+
     def put(self, connection: Connection) -> None:
         self._idle.append(connection)
         if len(self._idle) > IDLE_CONNECTIONS_MAX:

@@ -244,10 +244,16 @@ class Call:
         members = self._nodes.members
         is_balancer = members.configured == (endpoint,) and not members.is_node(endpoint)
         if running < (BALANCER_COPIES_MAX if is_balancer else COPIES_PER_NODE_MAX):
-            if running:
+            may_reuse = not running or self._can_overtake_handshake(endpoint)
+            if not may_reuse:
                 engine().pool.avoid(endpoint, is_poll=self._is_poll)
-            self._copies[asyncio.create_task(self._try(copy, may_reuse=not running))] = copy
+            self._copies[asyncio.create_task(self._try(copy, may_reuse=may_reuse))] = copy
         return copy
+
+    def _can_overtake_handshake(self, endpoint: str) -> bool:
+        """Returns whether another call has freed a connection while this one is still connecting. That connection works."""
+        is_sent = any(copy.is_sent for copy in self._copies.values() if copy.endpoint == endpoint)
+        return not is_sent and engine().pool.has_idle(endpoint, self._nodes.context, is_poll=self._is_poll)
 
     async def _wait(self, newest: Copy, deadline: float) -> Response | None:
         """Returns a final response, or `None` if it is time to ask the next node."""

@@ -174,7 +174,9 @@ final class Call {
             endpoints.addLast(endpoint);
             List<Attempt> copies = open.stream().filter(attempt -> attempt.endpoint.equals(endpoint)).toList();
             if (!copies.isEmpty() && copies.size() < copiesMax(endpoint) && copies.stream().allMatch(this::needsNewConnection)) {
-                nodes.avoid(endpoint, request);
+                if (!canOvertakeHandshake(endpoint, copies)) {
+                    nodes.avoid(endpoint, request);
+                }
             } else if (!copies.isEmpty()) {
                 continue;
             }
@@ -188,6 +190,11 @@ final class Call {
             return;
         }
         nextAttemptMillis = started.ageMillis() + TICK_MILLIS;
+    }
+
+    /** Returns whether another call has freed a connection while this one is still connecting. That connection works. */
+    private boolean canOvertakeHandshake(Endpoint endpoint, List<Attempt> copies) {
+        return copies.stream().noneMatch(Attempt::mayHaveArrived) && nodes.hasIdle(endpoint, request);
     }
 
     private int copiesMax(Endpoint endpoint) {

@@ -88,6 +88,10 @@ final class Nodes {
         return found;
     }
 
+    synchronized boolean hasIdle(Endpoint endpoint, Request request) {
+        return idle.stream().anyMatch(connection -> connection.fits(endpoint, request));
+    }
+
     synchronized void keepIdle(Connection connection) {
         idle.addFirst(connection);
         if (isClosed || idle.size() > IDLE_CONNECTIONS_MAX) {

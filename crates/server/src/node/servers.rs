@@ -54,7 +54,10 @@ impl Node {
         let routes = compat::adapt(protection.clone().add_to(routes)).with_state(());
         let request_thread = self.io_threads.is_some().then(Handle::current);
         let entrance = Arc::new(Entrance { api: api.clone(), protection, routes, request_thread });
-        let io = self.io_threads.as_ref().map_or_else(Handle::current, |threads| threads.handle.clone());
+        let (io, listener) = match &self.io_threads {
+            Some(threads) => (threads.handle.clone(), threads.guard(listener)),
+            None => (Handle::current(), listener),
+        };
         let incoming = {
             // Accepted sockets belong to the runtime of the accept loop.
             let _entered = io.enter();

@@ -7,20 +7,19 @@
 //! A node whose request thread is stuck must not look healthy by answering pings and accepting connections. So the I/O threads
 //! stop while the request thread's [`Pulse`] is missing, and to its clients, the node looks frozen.
 
+mod pulse;
+
 use std::io;
 use std::sync::Arc;
 use std::task::Waker;
-use std::time::Duration;
 
-use palisade_host::{Moment, SharedClock};
-use parking_lot::{Condvar, Mutex};
+use palisade_host::{Listener, SharedClock};
+use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-const PULSE_INTERVAL: Duration = Duration::from_millis(100);
-/// The request thread counts as stuck after this long without a pulse.
-const STUCK_AFTER: Duration = Duration::from_millis(300);
+use self::pulse::Pulse;
 
 /// Dropping this value ends the threads, and closes their connections.
 pub(crate) struct IoThreads {
@@ -38,11 +37,7 @@ impl IoThreads {
         if count == 0 {
             return Ok(None);
         }
-        let pulse = Arc::new(Pulse {
-            last: Mutex::new(Some(clock.now())),
-            clock: clock.clone(),
-            changed: Condvar::new(),
-        });
+        let pulse = Pulse::new(clock.clone());
         let watched = pulse.clone();
         let runtime = Builder::new_multi_thread()
             .worker_threads(count)
@@ -56,42 +51,19 @@ impl IoThreads {
         tasks.spawn(wakeups.clone().run(handle.clone()));
         Ok(Some(Self { runtime: Some(runtime), handle, wakeups, pulse, _on_request_thread: tasks }))
     }
+
+    /// Makes the connections of a listener stop while the request thread is stuck, even on a thread that never goes to sleep.
+    pub(crate) fn guard(&self, listener: Box<dyn Listener>) -> Box<dyn Listener> {
+        self.pulse.clone().guard(listener)
+    }
 }
 
 impl Drop for IoThreads {
     fn drop(&mut self) {
-        *self.pulse.last.lock() = None;
-        self.pulse.changed.notify_all();
+        self.pulse.end();
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
         }
-    }
-}
-
-/// Shows that the request thread is running.
-struct Pulse {
-    /// `None` once the I/O threads must end.
-    last: Mutex<Option<Moment>>,
-    clock: SharedClock,
-    changed: Condvar,
-}
-
-impl Pulse {
-    async fn run(self: Arc<Self>) {
-        loop {
-            if let Some(last) = &mut *self.last.lock() {
-                *last = self.clock.now();
-            }
-            self.changed.notify_all();
-            tokio::time::sleep(PULSE_INTERVAL).await;
-        }
-    }
-
-    /// Blocks an I/O thread that has just woken up, and so holds no locks.
-    fn wait_while_stuck(&self) {
-        let is_stuck =
-            |last: &mut Option<Moment>| last.is_some_and(|last| self.clock.now().since(last) > STUCK_AFTER);
-        self.changed.wait_while(&mut self.last.lock(), is_stuck);
     }
 }
 
@@ -123,8 +95,13 @@ impl Wakeups {
 
 #[cfg(test)]
 mod tests {
-    use palisade_host::ManualClock;
+    use std::io::Write;
+    use std::time::Duration;
 
+    use palisade_host::{ManualClock, Net, TcpNet};
+    use tokio::io::AsyncReadExt;
+
+    use super::pulse::STUCK_AFTER;
     use super::*;
 
     #[tokio::test]
@@ -141,5 +118,28 @@ mod tests {
         std::thread::sleep(Duration::from_millis(500));
         assert!(!work.is_finished());
         work.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_busy_io_thread_reads_nothing_while_the_request_thread_is_stuck() {
+        let clock = Arc::new(ManualClock::default());
+        let threads = IoThreads::start(1, &(clock.clone() as SharedClock)).unwrap().unwrap();
+        let mut listener = threads.guard(TcpNet.listen("127.0.0.1:0").await.unwrap());
+        let mut client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let accepted = threads.handle.spawn(async move {
+            // This task is always ready, so the thread never sleeps.
+            tokio::spawn(std::future::poll_fn(|context| {
+                context.waker().wake_by_ref();
+                std::task::Poll::<()>::Pending
+            }));
+            listener.accept().await.unwrap().0
+        });
+        let mut connection = accepted.await.unwrap();
+        clock.advance(STUCK_AFTER * 2);
+        client.write_all(&[7]).unwrap();
+        let read = threads.handle.spawn(async move { connection.read_u8().await.unwrap() });
+        std::thread::sleep(Duration::from_millis(500));
+        assert!(!read.is_finished());
+        assert_eq!(read.await.unwrap(), 7);
     }
 }

@@ -73,3 +73,10 @@ def test_job_that_fails_at_its_start_gets_no_advice_about_timing(shell):
 def test_missing_text_leads_to_a_word_of_buffering(shell):
     assert drill(shell, "true") == 2
     assert "buffer" in shell.read("stdout")
+
+
+def test_both_runs_get_one_idempotency_key(shell):
+    job = f"printenv PALISADE_IDEMPOTENCY_KEY >> keys; echo has read; {WAIT}; echo is stale; exit 1"
+    assert drill(shell, "sh", "-c", job) == 0, shell.read("stdout")
+    first, second = shell.read("keys").split()
+    assert first == second and first.startswith(f"{shell.lock}:")

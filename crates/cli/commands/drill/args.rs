@@ -70,7 +70,8 @@ The command must:
   - exit with 0 only if the resource accepted all its writes
   - still have a write left to do when it is frozen
 
-COMMAND receives the same environment as under `palisade lock`. In addition, PALISADE_DRILL is `first` in the first run and \
+COMMAND receives the same environment as under `palisade lock`, with one PALISADE_IDEMPOTENCY_KEY for both runs. \
+In addition, PALISADE_DRILL is `first` in the first run and \
 `second` in the second, so a shell script can freeze the first run at the right moment with this line:
 
   [ \"$PALISADE_DRILL\" != first ] || kill -STOP 0

@@ -17,11 +17,13 @@ mod timeline;
 mod transcript;
 mod verdict;
 
+use std::ffi::OsString;
 use std::process::Stdio;
 
 use anyhow::Context;
 use palisade_client::Client;
 use palisade_core::ids::WallTime;
+use palisade_host::{Clock, SystemClock};
 use palisade_proto::v1;
 use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
@@ -58,7 +60,11 @@ pub(crate) async fn run(globals: &Globals, arguments: &DrillArgs) -> Result<Exit
 
 async fn drill(globals: &Globals, arguments: &DrillArgs) -> Result<Report, Failure> {
     check_reachable(globals).await?;
-    let drill = Drill { globals, arguments, observer: Client::new(client_config(globals, None)?)? };
+    let observer = Client::new(client_config(globals, None)?)?;
+    // Each drill needs a new key, or a resource would ignore both runs as repeats of the previous drill.
+    let new_key = || format!("{}:drill-{}", arguments.name, SystemClock.wall_micros()).into();
+    let idempotency_key = std::env::var_os("PALISADE_IDEMPOTENCY_KEY").unwrap_or_else(new_key);
+    let drill = Drill { globals, arguments, observer, idempotency_key };
     if arguments.own_lock { own_lock::start(&drill).await } else { given_lock::start(&drill).await }
 }
 
@@ -68,6 +74,8 @@ struct Drill<'a> {
     arguments: &'a DrillArgs,
     /// A client that holds no lock.
     observer: Client,
+    /// Both runs get it, like two attempts of a scheduled job.
+    idempotency_key: OsString,
 }
 
 impl Drill<'_> {
@@ -100,7 +108,14 @@ impl Drill<'_> {
             self.arguments.when.iter().chain(&self.arguments.rejected_output).cloned().collect();
         let needs_flushes = !wanted.is_empty();
         wanted.extend(resources::DATABASE_ERRORS.map(str::to_owned));
-        Script { name, program, wanted, needs_flushes, is_quiet: self.globals.quiet }
+        Script {
+            name,
+            program,
+            wanted,
+            needs_flushes,
+            is_quiet: self.globals.quiet,
+            idempotency_key: self.idempotency_key.clone(),
+        }
     }
 
     fn stop_condition(&self) -> StopCondition {
@@ -167,6 +182,7 @@ impl Drill<'_> {
         launch.command.stdin(Stdio::null()).stdout(Stdio::piped());
         launch.command.env("PALISADE_DRILL_FIRST", report.first.to_string());
         launch.command.env("PALISADE_DRILL_SECOND", second.to_string());
+        launch.command.env("PALISADE_IDEMPOTENCY_KEY", &self.idempotency_key);
         let output = timeout(limit, launch.output()).await;
         let output = output.with_context(|| format!("--verify didn't end within {limit:?}"))??;
         if verdict::is_accident(output.status) {

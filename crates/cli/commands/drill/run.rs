@@ -5,6 +5,7 @@
 //! (SIGCONT) together, except for its daemons.
 
 use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::future::pending;
 use std::pin::pin;
 use std::process::{ExitStatus, Stdio};
@@ -68,12 +69,14 @@ pub(super) struct Script<'a> {
     /// The user has named a text, which must arrive when it is printed.
     pub(super) needs_flushes: bool,
     pub(super) is_quiet: bool,
+    pub(super) idempotency_key: OsString,
 }
 
 impl Script<'_> {
     fn adjust(&self, launch: &mut Launch) {
         launch.close_input();
         launch.command.env("PALISADE_DRILL", self.name).stdout(Stdio::piped()).stderr(Stdio::piped());
+        launch.command.env("PALISADE_IDEMPOTENCY_KEY", &self.idempotency_key);
         if self.needs_flushes {
             // A terminal would make all programs flush, but would also start their pagers and prompts.
             let mut perl = std::env::var_os("PERL5OPT").unwrap_or_default();

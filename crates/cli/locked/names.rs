@@ -52,6 +52,11 @@ const RULE: &str = "all words before the first -- are locks and options of palis
 
 /// Refuses a launcher in its own form, and warns about other words that look like a command. The first name is always a lock.
 pub(crate) fn check(names: &[String], command: &[OsString]) -> anyhow::Result<()> {
+    for name in names.iter().filter(|name| is_pasted_option(name)) {
+        say!(
+            "palisade: warning: {name:?} is used as a lock name, because it has a typographic dash or space; if you meant an option, retype it with plain hyphens"
+        );
+    }
     let Some(at) = (1..names.len()).find(|at| is_command(&names[*at..])) else { return Ok(()) };
     if command.is_empty() {
         return Ok(());
@@ -87,6 +92,18 @@ pub(crate) fn hint(words: &[OsString]) -> Option<String> {
     let after_first_name: Vec<String> = texts.skip_while(|word| word != "lock").skip(2).collect();
     let at = (0..after_first_name.len()).find(|at| is_command(&after_first_name[*at..]))?;
     Some(format!("{RULE}; if `{}` begins the command, write -- before it", after_first_name[at]))
+}
+
+/// Word processors and wikis turn `--` into a long dash, and a space into one at which the shell doesn't split words.
+fn is_pasted_option(name: &str) -> bool {
+    let is_dash = |letter| {
+        matches!(letter, '\u{2010}'..='\u{2015}' | '\u{2212}' | '\u{fe58}' | '\u{fe63}' | '\u{ff0d}')
+    };
+    let is_space = |letter: char| {
+        !letter.is_ascii() && (letter.is_whitespace() || matches!(letter, '\u{200b}' | '\u{feff}'))
+    };
+    name.starts_with(is_dash)
+        || name.split(is_space).skip(1).any(|word| word.starts_with(is_dash) || word.starts_with('-'))
 }
 
 fn program(word: &str) -> &str {

@@ -6,20 +6,20 @@
 //!
 //! Version 3 has the same layouts. `v3` has the only kinds of data that begin with its number. In version 4, the
 //! runs of jobs follow the other fields of the table, and in version 5 the jobs follow these. Version 6 adds the
-//! older holds and the next holders of the history.
+//! older holds and the next holders of the history, and version 7 the timelines of jobs.
 //!
 //! The folders that are named after a commit have what that release stored. `tests/suites/compatibility` opens them.
 
 mod access;
 mod reports;
-mod samples;
+pub(crate) mod samples;
 mod table;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use palisade_core::command::{Bootstrap, ClusterVersion, Command, SetVersion};
-use palisade_core::ids::LogIndex;
+use palisade_core::command::{Bootstrap, ClusterVersion, Command, ItemName, Restore, SetVersion};
+use palisade_core::ids::{LogIndex, Slot};
 use palisade_raft::codec::log::{decode_command, encode_command};
 use palisade_raft::codec::{VERSION, decode_table, encode_table};
 
@@ -64,6 +64,18 @@ fn the_format_of_commands_is_unchanged() {
 }
 
 #[test]
+fn the_format_of_a_restored_job_is_unchanged() {
+    let items = table::with_timeline().job_backup_items(&ItemName::Checkpoint(samples::lock("job"), Slot(0)));
+    assert_eq!(items.len(), 2);
+    let envelope = samples::envelope(Command::Restore(Restore { items, by: samples::admin() }));
+    let written = encode_command(&envelope);
+    let known = fixture("restore_job", &written);
+    assert_eq!(written[0], 7);
+    assert_eq!(decode_command(&known), Ok(envelope));
+    assert_eq!(written.as_ref(), known);
+}
+
+#[test]
 fn every_kind_of_command_has_a_sample() {
     let mut kinds: Vec<_> = samples::commands().iter().map(|(_, envelope)| samples::kind(envelope)).collect();
     kinds.sort_unstable();
@@ -75,8 +87,14 @@ fn every_kind_of_command_has_a_sample() {
 fn the_format_of_the_table_is_unchanged() {
     let mut raised = table::table();
     raised.apply(LogIndex(raised.header().applied.0 + 1), &samples::envelope(raise_to(3)));
-    for table in [table::table(), raised, table::with_runs(4), table::with_runs(5), table::with_older_holds()]
-    {
+    for table in [
+        table::table(),
+        raised,
+        table::with_runs(4),
+        table::with_runs(5),
+        table::with_older_holds(),
+        table::with_timeline(),
+    ] {
         let written = encode_table(&table);
         let known = fixture("table", &written);
         let read = decode_table(&known).expect("the table can be read");

@@ -61,15 +61,15 @@ pub(super) fn kind(envelope: &Envelope) -> usize {
     }
 }
 
-pub(super) fn id(session: u64, number: u64) -> AcquisitionId {
+pub(crate) fn id(session: u64, number: u64) -> AcquisitionId {
     AcquisitionId { session: SessionId(session), number: RequestNumber(number) }
 }
 
-pub(super) fn lock(name: &str) -> LockName {
+pub(crate) fn lock(name: &str) -> LockName {
     LockName::new(name).expect("a lock name")
 }
 
-pub(super) fn envelope(command: Command) -> Envelope {
+pub(crate) fn envelope(command: Command) -> Envelope {
     Envelope {
         wall: WallTime(1_790_000_000_123_456),
         node: NodeId(0x0102_0304_0506_0708),
@@ -79,7 +79,7 @@ pub(super) fn envelope(command: Command) -> Envelope {
 }
 
 /// Returns the bootstrap of the sample cluster.
-pub(super) fn bootstrap() -> Bootstrap {
+pub(crate) fn bootstrap() -> Bootstrap {
     let member = |node, name: &str| Member { node: NodeId(node), name: NodeName::new(name).expect("a name") };
     Bootstrap {
         cluster: ClusterId(*b"cluster-id-bytes"),
@@ -105,7 +105,7 @@ pub(super) fn bootstrap() -> Bootstrap {
     }
 }
 
-pub(super) fn acquire(session: u64, number: Option<u64>, name: &str, wait: Wait) -> Acquire {
+pub(crate) fn acquire(session: u64, number: Option<u64>, name: &str, wait: Wait) -> Acquire {
     let part = AcquirePart {
         lock: lock(name),
         mode: Mode::Exclusive,
@@ -125,7 +125,7 @@ pub(super) fn acquire(session: u64, number: Option<u64>, name: &str, wait: Wait)
     }
 }
 
-pub(super) fn open(secret: u8, client: &str) -> OpenSession {
+pub(crate) fn open(secret: u8, client: &str) -> OpenSession {
     OpenSession {
         key: KeyHash([secret; 32]),
         principal: Principal::anonymous(),
@@ -134,7 +134,7 @@ pub(super) fn open(secret: u8, client: &str) -> OpenSession {
     }
 }
 
-pub(super) fn payload(text: &str) -> Payload {
+pub(crate) fn payload(text: &str) -> Payload {
     Payload::new(text.as_bytes()).expect("the text fits into a payload")
 }
 

@@ -280,3 +280,38 @@ pub(super) fn with_older_holds() -> LockTable {
     assert!(matches!(successors[..], [Successor::Ended(_), Successor::Ended(_), Successor::NotEnded]));
     table
 }
+
+/// Returns a table of version 7 whose job has a gap, an early key and a time of day.
+pub(super) fn with_timeline() -> LockTable {
+    let mut table = with_older_holds();
+    let base = table.header().token_base;
+    let mut apply = |command| {
+        let index = LogIndex(table.header().applied.0 + 1);
+        table.apply(index, &envelope(command));
+        index
+    };
+    apply(super::raise_to(7));
+    for (number, tick, record) in
+        [(210, 80, r#"["a","193000"]"#), (211, 1_u64 << 52, r#"["a","193000","b"]"#)]
+    {
+        let times = format!(r#""tick":{tick},"due":{}"#, tick + 1);
+        let metadata = payload(&JOB_WITH_OPTIONS.replace(r#""tick":71,"due":72"#, &times));
+        let session = SessionId(base.at(apply(Command::OpenSession(open(number, "job")))));
+        let options = HoldOptions { metadata, ..options() };
+        let request = Acquire { options, ..acquire(session.0, Some(1), "job", Wait::Try) };
+        let token = base.token(apply(Command::Acquire(request)));
+        let (acquisition, checkpoint) = (id(session.0, 1), payload(record));
+        apply(Command::SetCheckpoint(SetCheckpoint {
+            acquisition,
+            lock: lock("job"),
+            slot: Slot(0),
+            token,
+            revision: 1,
+            checkpoint,
+        }));
+        apply(Command::CloseSession(CloseSession { session, if_unused: false }));
+    }
+    let timeline = table.job_timeline(&lock("job"));
+    assert!(timeline.has_times_of_day && timeline.gaps.len() == 1 && timeline.early_keys == ["b"]);
+    table
+}

@@ -9,4 +9,5 @@
 mod commands;
 mod compare;
 mod property;
+mod restored_jobs;
 mod steps;

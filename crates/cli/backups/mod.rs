@@ -1,5 +1,6 @@
 //! Reads and writes backup files, and answers queries from them.
 
 pub(crate) mod file;
+pub(crate) mod merge;
 mod parser;
 pub(crate) mod queries;

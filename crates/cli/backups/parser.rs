@@ -95,9 +95,12 @@ pub(crate) fn ended_hold(line: &Line) -> Option<&v1::EndedHold> {
     match line {
         Line::Incident(incident) => incident.lost.as_ref(),
         Line::EndedHold(hold) => Some(hold),
-        Line::Settings { .. } | Line::DelayRule { .. } | Line::Checkpoint { .. } | Line::Principal { .. } => {
-            None
-        }
+        Line::Settings { .. }
+        | Line::DelayRule { .. }
+        | Line::Checkpoint { .. }
+        | Line::Principal { .. }
+        | Line::Job { .. }
+        | Line::JobKeys { .. } => None,
     }
 }
 

@@ -22,7 +22,7 @@ use crate::output::Output;
 /// `palisade backup`
 #[derive(Debug, Args)]
 #[command(after_help = "\
-A backup contains the settings, lock-delay rules, principals, checkpoints and lock history. It doesn't include sessions, \
+A backup contains the settings, lock-delay rules, principals, checkpoints, jobs and lock history. It doesn't include sessions, \
 keys or access tokens, so keep a separate copy of cluster.key.
 
 Exit codes: 0 saved, 1 node still running or disk error, 2 wrong file or directory, 3 no response in time, 4 not an admin.")]

@@ -1,6 +1,6 @@
 //! `palisade restore`: sends the items of backup files to a running cluster.
 //!
-//! An item is the cluster's settings, a lock-delay rule, a checkpoint or a principal. The command merges the files, sends the
+//! An item is the cluster's settings, a lock-delay rule, a checkpoint, a job or a principal. The command merges the files, sends the
 //! items in batches, and prints how many of each kind were restored.
 
 use std::collections::BTreeMap;
@@ -8,17 +8,18 @@ use std::path::{Path, PathBuf};
 
 use anyhow::anyhow;
 use clap::Args;
-use palisade_core::command::{BackupItem, ItemName, ItemValue};
-use palisade_core::ids::WallTime;
-use palisade_proto::convert::backup::{Line, first_batch};
+use palisade_client::Client;
+use palisade_core::command::{BackupItem, ClusterVersion, ItemName, ItemValue, JobPart};
+use palisade_proto::convert::backup::first_batch;
 use palisade_proto::v1::{self, restore_result::Kind};
 use serde::Serialize;
 use serde_json::json;
 
 use crate::args::Globals;
-use crate::backups::file;
+use crate::backups::merge::Merged;
 use crate::cluster::endpoints::connect;
 use crate::display::confirm::confirm;
+use crate::display::names::shown;
 use crate::display::status_line::Progress;
 use crate::display::view;
 use crate::exit::Exit;
@@ -28,7 +29,7 @@ use crate::output::{Output, table};
 /// `palisade restore`
 #[derive(Debug, Args)]
 #[command(after_help = "\
-A backup contains settings, lock-delay rules, checkpoints and principals. The newest version of each item wins, so a restore \
+A backup contains settings, lock-delay rules, checkpoints, jobs and principals. The newest version of each item wins, so a restore \
 never undoes later changes or removals in the running cluster, and it is always safe to rerun. A restore doesn't change \
 fencing tokens or bring back sessions or locks.
 
@@ -55,17 +56,8 @@ struct Counts {
 }
 
 pub(crate) async fn run(globals: &Globals, arguments: &RestoreArgs) -> Result<Exit, Failure> {
-    // Merge the files. If they were sent one after another instead, an older file could briefly restore an access token that a
-    // newer file revokes. Ended holds aren't restored, so they don't stay in memory.
-    let mut newest = BTreeMap::<ItemName, (BackupItem, String)>::new();
-    let mut keep_if_newer = |line: Line| {
-        if let Ok(Some(item)) = line.to_item(WallTime(0))
-            && newest.get(&item.name()).is_none_or(|(other, _)| other.changed < item.changed)
-        {
-            newest.insert(item.name(), (item, line.to_json()));
-        }
-    };
-    let headers = arguments.files.iter().map(|path| file::read(path, &mut keep_if_newer));
+    let mut merged = Merged::default();
+    let headers = arguments.files.iter().map(|path| merged.add_file(path));
     let headers = headers.collect::<Result<Vec<_>, _>>()?;
     let client = connect(globals).await?;
     // Request a backup only to read its header, which has the ID, the incarnation and the token base of the running cluster.
@@ -73,8 +65,8 @@ pub(crate) async fn run(globals: &Globals, arguments: &RestoreArgs) -> Result<Ex
     for (path, header) in arguments.files.iter().zip(&headers) {
         arguments.check_origin(path, header, &cluster)?;
     }
-    // In this order, principals come last.
-    let (items, lines): (Vec<BackupItem>, Vec<String>) = newest.into_values().unzip();
+    fit_jobs(&client, &mut merged).await?;
+    let (items, lines) = merged.into_lines();
     // An old backup revives access that was revoked since, so the admin must see who gets it.
     let age = view::ago(headers.iter().map(|header| header.last_command_at_us).max().unwrap_or_default());
     let (mut counts, mut sent) = (BTreeMap::<_, Counts>::new(), 0);
@@ -100,6 +92,25 @@ pub(crate) async fn run(globals: &Globals, arguments: &RestoreArgs) -> Result<Ex
     }
     Output::new(globals).report("palisade.restore/1", |_| summary(&counts), || json!({ "items": counts }))?;
     Ok(if counts.values().any(|counts| counts.refused > 0) { Exit::NO } else { Exit::OK })
+}
+
+/// Leaves out the parts of jobs that the cluster can't restore, and names each job that won't be complete.
+async fn fit_jobs(client: &Client, merged: &mut Merged) -> Result<(), Failure> {
+    let mut cause = "the backup was taken below cluster version 7 or with an older CLI";
+    let needed = u32::from(ClusterVersion::HAS_JOB_TIMELINES.0);
+    if merged.has_jobs() && client.status(false).await?.cluster_version < needed {
+        merged.remove_jobs();
+        cause = "the cluster version is below 7";
+    }
+    let names: Vec<String> = merged.incomplete_jobs().iter().map(|lock| shown(lock.as_str())).collect();
+    if !names.is_empty() {
+        say!(
+            "palisade: warning: {cause}, so these jobs get only their last 32 keys. Older keys can run again, and each job lacks \
+             its schedule and --keep-keys until an invocation passes them, so it can't be reported late: {}",
+            names.join(", ")
+        );
+    }
+    Ok(())
 }
 
 impl RestoreArgs {
@@ -139,6 +150,7 @@ impl RestoreArgs {
 fn kind_of(item: &BackupItem) -> &'static str {
     match item.name() {
         _ if item.is_removal() => "removals",
+        _ if matches!(&item.value, ItemValue::Job(_, JobPart::State(state)) if !state.is_plain) => "jobs",
         ItemName::Settings => "settings",
         ItemName::DelayRule(_) => "delay_rules",
         ItemName::Checkpoint(..) => "checkpoints",
@@ -149,11 +161,20 @@ fn kind_of(item: &BackupItem) -> &'static str {
 impl Counts {
     /// Counts the result for an item, and prints a message if the admin should check it.
     fn add(&mut self, item: &BackupItem, result: &v1::RestoreResult) {
+        // A job counts once, however many lines its keys need.
+        let is_extra = matches!(item.value, ItemValue::Job(..)) && kind_of(item) != "jobs";
         match result.kind() {
+            Kind::Restored | Kind::Unchanged | Kind::NewerKept if is_extra => {}
             Kind::Restored => self.restored += 1,
             Kind::Unchanged => self.unchanged += 1,
             Kind::NewerKept => {
                 self.newer_kept += 1;
+                if let ItemValue::Job(lock, _) = &item.value {
+                    say!(
+                        "palisade: kept the newer version of the job {}, so keys that only the backup has can run again",
+                        shown(lock.as_str())
+                    );
+                }
                 // The backup may revoke this principal's access, while the cluster's newer version still allows it.
                 if let ItemValue::Principal(name, account) = &item.value {
                     let is_revoked = account.as_ref().is_none_or(|account| account.credential.is_none());

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use palisade_client::{CallError, Client};
 use palisade_core::ids::{LockName, WallTime};
-use palisade_core::runs::CUT_SHORT;
+use palisade_core::runs::{CUT_SHORT, OVERTAKEN};
 use palisade_host::{Clock, SystemClock};
 use palisade_proto::convert::common::wall_time;
 use palisade_proto::v1::{self, run::Outcome};
@@ -57,6 +57,7 @@ pub(crate) fn outcome(run: &v1::Run) -> String {
         Outcome::Done if run.detail.is_empty() => "done".to_owned(),
         Outcome::Done if run.detail == CUT_SHORT => format!("cut short ({CUT_SHORT})"),
         Outcome::Done => format!("done ({})", run.detail.escape_debug()),
+        Outcome::Skipped if run.detail == OVERTAKEN => format!("skipped ({OVERTAKEN})"),
         Outcome::Skipped => "skipped".to_owned(),
         Outcome::Failed if run.detail.is_empty() => "failed".to_owned(),
         Outcome::Failed => format!("failed ({})", run.detail.escape_debug()),
@@ -127,7 +128,19 @@ pub(crate) fn lines(list: &v1::ListRunsResponse) -> Vec<String> {
             lines.push(format!("    skipped on {}{more}", clients.join(", ")));
         }
     }
+    lines.extend(skipped_times(list));
     lines
+}
+
+/// Returns the lines for the last scheduled times that didn't run.
+fn skipped_times(list: &v1::ListRunsResponse) -> Vec<String> {
+    let schedule = list.job.as_ref().and_then(|job| job.schedule.as_ref());
+    let gaps = schedule.iter().flat_map(|schedule| &schedule.skipped_times).rev().take(KEYS_MAX).map(|gap| {
+        let [first, resumed] = [gap.first_at_us, gap.resumed_at_us].map(|at| wall_time(WallTime(at)));
+        format!("  skipped the scheduled times from {first}, and resumed with {resumed}")
+    });
+    let overtaken = list.runs.iter().filter(|run| run.detail == OVERTAKEN).take(KEYS_MAX);
+    gaps.chain(overtaken.map(|run| format!("  {}: {}", shown_key(&run.key), describe(run)))).collect()
 }
 
 fn forgotten() -> String {

@@ -13,6 +13,7 @@ mod once_options;
 mod options;
 mod publishing;
 mod saving;
+mod scheduled;
 mod waiting;
 mod work;
 
@@ -127,6 +128,10 @@ async fn run_once(
     let started = SystemClock.now();
     let acquired = tokio::select! {
         acquired = acquire(globals, &client, plan, options) => acquired,
+        () = scheduled::until_overtaken(globals, plan) => {
+            let _ = timeout(STOP_MAX, client.close()).await;
+            return Ok(Exit::OK);
+        }
         // Closing the client ends the session. This also releases locks that were granted in this moment.
         ending = signals.next_ending() => {
             if timeout(STOP_MAX, client.close()).await.is_err() {

@@ -4,42 +4,39 @@ use std::time::Duration;
 
 use palisade_client::{AcquireError, HoldError, LockGuard, OnceRecord, RecordError};
 use palisade_core::command::ClusterVersion;
+use palisade_core::ids::WallTime;
 use palisade_core::job_details::JobOptions;
-use palisade_core::recurring::can_recur;
+use palisade_core::recurring::{can_recur, may_be_date};
 use palisade_core::runs::CUT_SHORT;
+use palisade_host::{Clock, SystemClock};
 use tokio::time::timeout;
 
 use super::once_options::DETAIL_BYTES_MAX;
 use super::saving::persist;
+use super::scheduled::{self, Decision};
 use super::work::{Work, not_started};
 use super::{LockPlan, Once};
 use crate::child::{Ended, Signals};
 use crate::display::runs;
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::schedule::now;
 
 /// Maximum time for telling the cluster why a run has failed. This delays the release.
 const REPORT_MAX: Duration = Duration::from_secs(1);
-/// Maximum time for asking whether the job keeps its keys. This delays the release too.
-const LOOKUP_MAX: Duration = Duration::from_secs(5);
+/// Maximum time for asking the cluster about the job. This delays the release too.
+pub(super) const LOOKUP_MAX: Duration = Duration::from_secs(5);
 /// Time between two attempts to acquire the lock again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(work: &Work<'_>, once: &Once, signals: &mut Signals) -> Result<Ended, Failure> {
-    let (name, key) = (&work.plan.display_names, &once.key);
-    let record = match open(work, once).await {
+    let record = match admit(work, once).await {
         Ok(record) => record,
         Err(ended) => {
             report_failure(work, &ended).await;
             return Ok(ended);
         }
     };
-    if record.contains(key) {
-        if !work.globals.quiet {
-            say!("palisade: {name} has already run for {key:?}, so the command is skipped");
-        }
-        return Ok(Ended::with(Exit::OK));
-    }
     let mut ended = work.run(signals).await?;
     report_failure(work, &ended).await;
     if ended.is_within_hold() && ended.exit == Exit::OK {
@@ -48,10 +45,35 @@ pub(super) async fn run(work: &Work<'_>, once: &Once, signals: &mut Signals) -> 
     Ok(ended)
 }
 
+/// Returns the record of the job if the command must run. Otherwise the error says how the invocation ends.
+async fn admit(work: &Work<'_>, once: &Once) -> Result<OnceRecord, Ended> {
+    let mut record = open(work, once).await?;
+    match scheduled::decide(work, once, &record).await {
+        Decision::Run => return Ok(record),
+        Decision::ReplaceEarlyRun => {
+            // With the key still recorded, a failure of this run would look like a skipped invocation.
+            let removed = record.remove(work.guard(), &once.key).await;
+            return removed.map(|()| record).map_err(|error| not_started(format_args!("{error}")));
+        }
+        Decision::AlreadyDone if work.globals.quiet => {}
+        Decision::AlreadyDone => {
+            let (name, key) = (&work.plan.display_names, &once.key);
+            let options = if once.invocation.is_some() { "--schedule and its options" } else { "the key" };
+            say!(
+                "palisade: {name} has already run for {key:?}, so the command is skipped; to run it again, replace {options} \
+                 with a new key, such as --once rerun-{}",
+                now().as_second()
+            );
+        }
+        Decision::Overtaken(reason) => scheduled::skip(work, once, &reason).await,
+    }
+    Err(Ended::with(Exit::OK))
+}
+
 /// Returns the record of the job. The error says why the command doesn't start.
 async fn open(work: &Work<'_>, once: &Once) -> Result<OnceRecord, Ended> {
     if once.options != JobOptions::default()
-        && let Err(cause) = check_version(work).await
+        && let Err(cause) = check_version(work, ClusterVersion::HAS_JOB_DETAILS).await
     {
         if once.options.keeps_keys {
             let ended = not_started(format_args!("--keep-keys would have no effect, because {cause}"));
@@ -69,11 +91,11 @@ async fn open(work: &Work<'_>, once: &Once) -> Result<OnceRecord, Ended> {
     })
 }
 
-/// Fails unless the cluster stores the options of jobs.
-async fn check_version(work: &Work<'_>) -> Result<(), String> {
+/// Fails unless the cluster has at least this version.
+pub(super) async fn check_version(work: &Work<'_>, needed: ClusterVersion) -> Result<(), String> {
     let status = work.client.status(true).await;
     let version = status.map_err(|error| format!("the cluster version is unknown: {error}"))?.cluster_version;
-    let needed = u32::from(ClusterVersion::HAS_JOB_DETAILS.0);
+    let needed = u32::from(needed.0);
     if version < needed {
         return Err(format!(
             "the cluster version is {version}, but must be {needed}; run `palisade admin upgrade`"
@@ -113,7 +135,9 @@ async fn keeps_keys(work: &Work<'_>, once: &Once) -> bool {
         return true;
     }
     let list = timeout(LOOKUP_MAX, runs::read(work.client, work.guard().lock(), 1, 0)).await;
-    matches!(list, Ok(Ok(list)) if list.job.as_ref().is_some_and(|job| job.keeps_keys))
+    let is_date = may_be_date(&once.key, WallTime(SystemClock.wall_micros()));
+    let job = list.ok().and_then(|list| list.ok()?.job);
+    job.is_some_and(|job| job.keeps_keys || (job.keeps_month_keys && is_date))
 }
 
 /// Returns the metadata of the hold.

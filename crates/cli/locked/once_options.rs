@@ -4,15 +4,13 @@ use std::time::Duration;
 
 use anyhow::{anyhow, ensure};
 use clap::{ArgGroup, Args};
-use jiff::Timestamp;
 use palisade_client::OnceRecord;
 use palisade_core::job_details::JobOptions;
 use palisade_core::limits::PAYLOAD_BYTES_MAX;
 use palisade_core::runs::Label;
-use palisade_host::{Clock, SystemClock};
 
 use crate::args::duration;
-use crate::schedule::CronSchedule;
+use crate::schedule::{CronSchedule, Invocation, now};
 
 /// The size of the longest detail of a label.
 pub(super) const DETAIL_BYTES_MAX: usize = 100;
@@ -26,6 +24,10 @@ pub(crate) struct OnceArgs {
     /// the expression specifies one: 'CRON_TZ=Europe/Berlin 30 4 * * *'.
     #[arg(long, value_name = "CRON", group = "key", value_parser = CronSchedule::parse)]
     schedule: Option<CronSchedule>,
+    /// With --schedule, exit with 0 instead of running once the next scheduled time has come or a later one has succeeded
+    /// [default: catch up, in any order]
+    #[arg(long, requires = "schedule", conflicts_with = "once", hide_short_help = true)]
+    skip_overtaken: bool,
     /// With --schedule, report the job as late if no run has started this long after the scheduled time
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "10m", requires = "schedule", conflicts_with = "once", hide_short_help = true)]
     grace: Duration,
@@ -42,6 +44,9 @@ pub(crate) struct OnceArgs {
 pub(crate) struct Once {
     pub(super) key: String,
     pub(super) options: JobOptions,
+    /// `None` with `--once`.
+    pub(super) invocation: Option<Invocation>,
+    pub(super) skips_overtaken: bool,
 }
 
 impl OnceArgs {
@@ -54,13 +59,11 @@ impl OnceArgs {
     pub(crate) fn prepare(&self, metadata: &str) -> anyhow::Result<Option<Once>> {
         let mut options = JobOptions::default();
         options.keeps_keys = self.keep_keys;
-        let key = match (&self.schedule, &self.once) {
-            (Some(schedule), _) => {
-                let now = Timestamp::from_second((SystemClock.wall_micros() / 1_000_000).try_into()?)?;
-                let ticks = schedule.ticks_at(now).map_err(|error| anyhow!(error))?;
-                options.schedule = Some(schedule.for_cluster(ticks, self.grace));
-                ticks.key()
-            }
+        let invocation = self.schedule.as_ref().map(|schedule| Invocation::new(schedule, now(), self.grace));
+        let invocation = invocation.transpose().map_err(|error| anyhow!(error))?;
+        options.schedule = invocation.as_ref().map(Invocation::for_cluster);
+        let key = match (&invocation, &self.once) {
+            (Some(invocation), _) => invocation.key(),
             (None, Some(key)) => key.clone(),
             (None, None) => return Ok(None),
         };
@@ -69,7 +72,7 @@ impl OnceArgs {
                 "palisade: warning: the key {key:?} seems to have a placeholder that no shell has replaced; if it never changes, the job runs only once, so use --schedule"
             );
         }
-        let once = Once { key, options };
+        let once = Once { key, options, invocation, skips_overtaken: self.skip_overtaken };
         once.check_room(metadata)?;
         Ok(Some(once))
     }

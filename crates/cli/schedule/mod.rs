@@ -2,6 +2,8 @@
 //!
 //! The ticks are those of Debian's cron, also when the clocks change. Its manual, cron(8), has the rules.
 
+mod disagreement;
+mod invocation;
 #[cfg(test)]
 mod tests;
 mod zone;
@@ -15,6 +17,8 @@ use palisade_core::ids::{Millis, WallTime};
 use palisade_core::job_details::{SCHEDULE_BYTES_MAX, Schedule};
 
 use self::zone::Zone;
+
+pub(crate) use self::invocation::{Evidence, Invocation, now};
 
 /// A start may come this much before its tick, because the scheduler can have another clock than the job.
 const EARLY_MAX: SignedDuration = SignedDuration::from_secs(45);
@@ -81,11 +85,38 @@ impl CronSchedule {
 impl Ticks {
     /// Returns the key of the start. It is in UTC, so that it is the same on all machines, and never occurs twice.
     pub(crate) fn key(self) -> String {
-        self.own.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
+        key_of(self.own)
     }
 }
 
+fn key_of(tick: Timestamp) -> String {
+    tick.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
+}
+
+/// Returns `None` for a key that doesn't come from `--schedule`.
+fn tick_of(key: &str) -> Option<Timestamp> {
+    key.parse().ok().filter(|tick| key_of(*tick) == key && tick.as_second() % 60 == 0)
+}
+
+/// Returns the five fields for a shorthand in systemd.time(7). Cron's shorthands can differ: `@weekly` is Sunday.
+fn systemd_shorthand(name: &str) -> Option<&'static str> {
+    Some(match name.trim_start_matches("OnCalendar=").to_ascii_lowercase().as_str() {
+        "minutely" => "'* * * * *'",
+        "hourly" => "'0 * * * *'",
+        "daily" => "'0 0 * * *'",
+        "weekly" => "'0 0 * * 1', which is Monday; @weekly would be Sunday",
+        "monthly" => "'0 0 1 * *'",
+        "quarterly" => "'0 0 1 1,4,7,10 *'",
+        "semiannually" => "'0 0 1 1,7 *'",
+        "yearly" | "annually" => "'0 0 1 1 *'",
+        _ => return None,
+    })
+}
+
 fn parse_fields(fields: &[&str]) -> Result<Cron, String> {
+    if let Some(equivalent) = fields.first().copied().and_then(systemd_shorthand) {
+        return Err(format!("a schedule has five fields; for systemd's {}, write {equivalent}", fields[0]));
+    }
     let is_wildcard = |field: &str| field.starts_with('*');
     let (has_wildcard_time, needs_both_days) = match fields {
         [minute, hour, day, _, weekday] => {

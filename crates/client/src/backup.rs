@@ -14,7 +14,7 @@ impl Client {
     ///
     /// See [`CallError`].
     pub async fn backup(&self, cursor: &str) -> Result<v1::BackupResponse, CallError> {
-        call!(self, Backup, v1::BackupRequest { cursor: cursor.to_owned() })
+        call!(self, Backup, v1::BackupRequest { cursor: cursor.to_owned(), with_jobs: true })
     }
 
     /// Restores at most 32 lines of a backup, with at most 64 KiB in total, or a single larger line. Returns one result

@@ -83,16 +83,17 @@ impl Schedule {
         now.0.saturating_sub(self.due.0) / 1_000 > self.grace.0
     }
 
-    fn is_valid(&self) -> bool {
+    /// Returns whether the expression and the zone are short lines of text.
+    pub fn is_valid(&self) -> bool {
         let is_short_line = |text: &str| text.len() <= SCHEDULE_BYTES_MAX && !text.contains(char::is_control);
         is_short_line(&self.expression) && is_short_line(&self.zone)
     }
 
-    fn has_times_of(&self, other: &Self) -> bool {
+    pub(crate) fn has_times_of(&self, other: &Self) -> bool {
         self.expression == other.expression && self.zone == other.zone
     }
 
-    fn is_ahead(&self, now: WallTime) -> bool {
+    pub(crate) fn is_ahead(&self, now: WallTime) -> bool {
         self.tick.0.saturating_sub(now.0) > AHEAD_MAX_US
     }
 

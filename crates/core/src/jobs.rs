@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{LockName, WallTime};
 use crate::job_details::JobDetails;
-use crate::recurring::{can_recur, lacks_year};
+use crate::job_timeline::JobTimeline;
+use crate::recurring::{at_other_hours, can_recur, lacks_year, may_be_date};
 use crate::runs::Run;
 
 /// Maximum number of older keys of one job: more than a year of hourly runs.
@@ -42,13 +43,14 @@ pub(crate) struct Job {
     /// The last run that has recorded its key, even if it was cut short.
     pub(crate) last_success: Option<Run>,
     /// The keys that have left the record, the oldest first.
-    older_keys: VecDeque<OlderKey>,
+    pub(crate) older_keys: VecDeque<OlderKey>,
 }
 
+/// A key that has left the record of its job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct OlderKey {
-    hash: u64,
-    left_at: WallTime,
+pub struct OlderKey {
+    pub hash: u64,
+    pub left_at: WallTime,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,6 +62,9 @@ pub(crate) struct Jobs {
     /// Only some versions store this field (`table/stored.rs`). Invariant: its locks are in `by_lock`.
     #[serde(skip)]
     pub(crate) details: BTreeMap<LockName, Arc<JobDetails>>,
+    /// The same holds for this field.
+    #[serde(skip)]
+    pub(crate) timelines: BTreeMap<LockName, Arc<JobTimeline>>,
 }
 
 /// The time by which older keys age.
@@ -69,11 +74,13 @@ pub(crate) enum KeyClock {
     Highest(WallTime),
     /// The time of the entry that is being applied.
     OfEntry(WallTime),
+    /// Like `OfEntry`, for a job whose keys such as `202701` are dates.
+    ExceptDates(WallTime),
 }
 
 impl KeyClock {
     pub(crate) fn now(self) -> WallTime {
-        let (Self::Highest(now) | Self::OfEntry(now)) = self;
+        let (Self::Highest(now) | Self::OfEntry(now) | Self::ExceptDates(now)) = self;
         now
     }
 
@@ -82,6 +89,9 @@ impl KeyClock {
             Self::Highest(now) => lacks_year(key) && now.0.saturating_sub(left_at.0) >= RECURRING_KEPT_US,
             // If the key has left in the future, that clock was wrong. The key must not stay until then.
             Self::OfEntry(now) => can_recur(key) && now.0.abs_diff(left_at.0) >= RECURRING_KEPT_US,
+            Self::ExceptDates(now) => {
+                !may_be_date(key, left_at) && Self::OfEntry(now).has_expired(key, left_at)
+            }
         }
     }
 }
@@ -103,6 +113,7 @@ impl Jobs {
         self.forget_keys(lock);
         self.by_lock.remove(lock);
         self.details.remove(lock);
+        self.timelines.remove(lock);
     }
 
     pub(crate) fn forget_keys(&mut self, lock: &LockName) {
@@ -111,11 +122,31 @@ impl Jobs {
 
     /// Keeps a key that has left the record. At the limit, the job with the most keys loses its oldest.
     pub(crate) fn keep_key(&mut self, lock: &LockName, key: &str, now: WallTime) {
+        self.keep(lock, OlderKey { hash: hash(key), left_at: now });
+    }
+
+    /// Adds the keys of a backup, and returns whether the job lacked any of them.
+    pub(crate) fn restore_keys(&mut self, lock: &LockName, keys: &[OlderKey]) -> bool {
+        let known: BTreeSet<u64> = self.entry(lock).older_keys.iter().map(|older| older.hash).collect();
+        let missing: Vec<&OlderKey> = keys.iter().filter(|older| !known.contains(&older.hash)).collect();
+        missing.iter().for_each(|older| self.keep(lock, **older));
+        !missing.is_empty()
+    }
+
+    /// Returns whether the job has an older key such as `192701` for the key `202701`. That shows times of day among the keys from
+    /// before cluster version 7, of which only the hashes are known.
+    pub(crate) fn has_key_at_other_hour(&self, lock: &LockName, key: &str, now: WallTime) -> bool {
+        let wanted: BTreeSet<u64> = at_other_hours(key, now).iter().map(|other| hash(other)).collect();
+        let is_wanted = |older: &OlderKey| wanted.contains(&older.hash);
+        !wanted.is_empty() && self.get(lock).is_some_and(|job| job.older_keys.iter().any(is_wanted))
+    }
+
+    fn keep(&mut self, lock: &LockName, key: OlderKey) {
         self.change_keys(lock, |keys| {
             if keys.len() >= KEYS_PER_JOB_MAX {
                 keys.pop_front();
             }
-            keys.push_back(OlderKey { hash: hash(key), left_at: now });
+            keys.push_back(key);
         });
         if self.key_count > KEYS_MAX
             && let Some((_, longest)) = self.by_key_count.last().cloned()

@@ -19,6 +19,7 @@ pub mod history;
 pub mod ids;
 mod invariants;
 pub mod job_details;
+pub mod job_timeline;
 pub mod jobs;
 pub mod lease;
 pub mod limits;

@@ -20,6 +20,8 @@ const TEXT_BYTES_MAX: usize = 100;
 const LABEL_START: &str = "\npalisade-once: ";
 /// The detail of a run that has recorded its key, although processes of it had to be stopped. It is stored, so it must never change.
 pub const CUT_SHORT: &str = "unfinished processes were stopped";
+/// The detail of an invocation that `--skip-overtaken` has skipped. The table compares it, so it must never change.
+pub const OVERTAKEN: &str = "overtaken by a later scheduled time";
 
 /// The last line of a job's metadata: `palisade-once: KEY`, and optionally a tab and a detail. The API hides it from readers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +55,8 @@ impl<'a> Label<'a> {
     }
 }
 
-fn is_short_line(text: &str) -> bool {
+/// Returns whether a text can be a key or the detail of a label.
+pub fn is_short_line(text: &str) -> bool {
     text.len() <= TEXT_BYTES_MAX && !text.contains(char::is_control)
 }
 
@@ -63,7 +66,7 @@ pub fn recorded_keys(checkpoint: &[u8]) -> Vec<String> {
 }
 
 /// Like [`recorded_keys`], but tells an empty record from another checkpoint.
-pub(crate) fn parse_record(checkpoint: &[u8]) -> Option<Vec<String>> {
+pub fn parse_record(checkpoint: &[u8]) -> Option<Vec<String>> {
     let keys: Vec<String> = serde_json::from_slice(checkpoint).ok()?;
     keys.iter().all(|key| is_short_line(key)).then_some(keys)
 }
@@ -73,7 +76,7 @@ pub(crate) fn parse_record(checkpoint: &[u8]) -> Option<Vec<String>> {
 pub enum Outcome {
     /// The run has recorded its key.
     Done,
-    /// An earlier run had recorded the key.
+    /// An earlier run had recorded the key, or the invocation was [`OVERTAKEN`].
     Skipped,
     /// The run has released the lock without recording its key.
     Failed,

@@ -200,7 +200,7 @@ fn describe_change(command: &Command) -> Option<String> {
 
 fn write_restored(index: u64, item: &BackupItem) {
     // The text of a checkpoint belongs to the application, and must stay out of logs.
-    let is_public = !matches!(item.value, ItemValue::Checkpoint(..));
+    let is_public = !matches!(item.value, ItemValue::Checkpoint(..) | ItemValue::Job(..));
     let change = is_public.then(|| convert::backup::Line::from(item.clone()).to_json());
     tracing::info!(target: "audit", index, item = %item.name(), change, "restored");
 }

@@ -25,7 +25,7 @@ const OTHER_EVENTS = {
 };
 
 function releaseText({ from, to, run }) {
-  if (run?.outcome === 'skipped') return phrase`skipped the job for ${named(run.key)}, which was already done`;
+  if (run?.outcome === 'skipped') return phrase`skipped the job for ${named(run.key)}, which was ${run.detail ? named(run.detail) : 'already done'}`;
   const done = isCutShort(run) ? 'was cut short' : 'was done';
   const job = run && phrase`; the job for ${named(run.key)} ${run.outcome === 'done' ? done : 'failed'}`;
   return [`released the lock after ${duration(to - from)}`, job];

@@ -69,7 +69,7 @@ function count({ jobs, total, failed, late }) {
 export function jobTable({ jobs, search }) {
   if (!jobs.length && search) return note('No job matches.');
   if (!jobs.length) {
-    return note('No job has run in this cluster. Try ', h('code', 'palisade lock nightly --schedule @daily -- true'));
+    return note('No job has run in this cluster. Try ', h('code', 'palisade lock nightly --schedule @daily --skip-overtaken -- true'));
   }
   const wide = (name) => column(name, { class: 'wide' });
   const columns = [column('Job'), column('Result'), wide('Last runs'), wide('Key and machine'), wide('Next run')];

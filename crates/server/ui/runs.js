@@ -9,6 +9,7 @@ const RUNS_LOADED = 1000;
 const KEYS_MAX = 32;
 /** The limit for the runs of one key, and for the names of the clients that skipped it. */
 const RUNS_MAX = 5;
+const GAPS_MAX = 3;
 const AROUND_MS = 5000;
 const OUTCOMES = {
   running: { text: 'Running', tone: 'running' },
@@ -29,8 +30,10 @@ export const runsOf = (job) => (job ? [job.running ?? [], job.runs].flat() : [])
 
 /** Returns the keys, the latest first, each with the runs that `ran` and those that were `skipped`. */
 function keysOf(job) {
-  const ran = runsOf(job).filter((run) => run.outcome !== 'skipped');
-  const skipped = runsOf(job).filter((run) => run.outcome === 'skipped');
+  // An overtaken invocation has a detail. It gets its own row, because no run may have its key.
+  const wasDone = (run) => run.outcome === 'skipped' && !run.detail;
+  const ran = runsOf(job).filter((run) => !wasDone(run));
+  const skipped = runsOf(job).filter(wasDone);
   const keys = new Set([...ran.map((run) => run.key), ...(job?.done_keys.toReversed() ?? [])]);
   return [...keys].slice(0, KEYS_MAX).map((key) => ({
     key,
@@ -71,6 +74,11 @@ export function jobHeadline({ late, running, last_run: last }) {
   return { verb: 'has', object: isSuccess(last) ? 'succeeded' : 'failed' };
 }
 
+function gapSentence(gap) {
+  const [first, resumed] = [gap.first_at_us, gap.resumed_at_us].map((at) => moment(fromMicros(at)));
+  return phrase`It skipped the scheduled times from ${first}, and resumed with ${resumed}. `;
+}
+
 /** Returns a paragraph about the next run and the skipped starts, or null. */
 export function scheduleSummary({ schedule, late, running, skipped }) {
   const cause = running ? 'It can’t start until the current run ends.' : 'It hasn’t started, so check the job’s scheduler.';
@@ -78,6 +86,7 @@ export function scheduleSummary({ schedule, late, running, skipped }) {
   const sentences = [
     schedule && phrase`${next()} The schedule is ${scheduleText(schedule)}. `,
     schedule?.missed_at_us > 0 && phrase`It missed an earlier run at ${moment(fromMicros(schedule.missed_at_us))}. `,
+    ...(schedule?.skipped_times ?? []).slice(-GAPS_MAX).map(gapSentence),
     skipped > 0 && `${plural(skipped, 'invocation was', 'invocations were')} skipped since the last run.`,
   ];
   return sentences.some(Boolean) ? h('p', { class: 'schedule' }, sentences) : null;

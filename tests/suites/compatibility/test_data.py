@@ -45,6 +45,17 @@ def test_options_of_a_job_wait_for_cluster_version_6(tmp_path):
         assert (job["schedule"]["expression"], job["successes"]) == ("0 0 29 2 *", [True, False])
 
 
+def test_jobs_below_cluster_version_7_are_skipped_but_not_restored(tmp_path):
+    stored.unpack(FORMATS / "4360c38/segments.tar.xz", tmp_path)
+    with stored.StoredCluster(PROGRAM, tmp_path) as cluster:
+        cluster.run("lock", "moved", "--schedule", "* * * * *", "true")
+        cluster.run("lock", "moved", "--schedule", "0 0 29 2 *", "--skip-overtaken", "false")
+        assert cluster.call("list_runs", lock="moved")["job"]["successes"] == [True]
+        assert '{"job' not in cluster.run("backup", "-")
+        status, problem = cluster.request(0, "/v1/restore", {"lines": ['{"job_keys":{"lock":"l","changed":1,"value":""}}']})
+        assert status == 400 and "needs cluster version 7" in problem["detail"]
+
+
 @each_release
 @each_engine
 def test_backups_restore(release, engine, tmp_path):

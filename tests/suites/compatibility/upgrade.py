@@ -15,6 +15,7 @@ import tempfile
 from pathlib import Path
 
 import stored
+import upgrade_jobs
 from cluster import NODES, PROGRAM, Cluster, wait_until
 from releases import RELEASES, build, run_in, source
 
@@ -144,18 +145,20 @@ def keep_history(release, old):
         print(f"upgraded {release}: the history is whole", flush=True)
 
 
-def go_back(release, old, folder):
+def go_back(release, old, folder, cli):
     """Takes the way of docs/operate/upgrade.md back to a release, after the cluster version has risen."""
     stored.write(PROGRAM, stored.ENGINES[0], folder)
     with stored.StoredCluster(PROGRAM, folder) as cluster:
         cluster.run("lock", "scheduled", "--schedule", "@daily", "true")
         cluster.run("lock", "import", "--once", "orders-17.csv", "--keep-keys", "true")
         last_token = cluster.call("lock", key="0" * 32, lock="last")["token"]
-        cluster.run("backup", folder / "backup.jsonl")
+        cluster.run("backup", folder / "whole.jsonl")
+        subprocess.run([old, "backup", folder / "backup.jsonl"], env=cluster.environment, check=True)
     for node in NODES:
         shutil.rmtree(folder / f"n{node + 1}")
     with with_release(stored.StoredCluster(old, folder), old) as cluster:
-        cluster.run("restore", folder / "backup.jsonl", "--yes")
+        backup = folder / ("backup.jsonl" if cli == old else "whole.jsonl")
+        subprocess.run([cli, "restore", backup, "--yes"], env=cluster.environment, check=True)
         assert cluster.call("get_settings")["settings"]["waiters_per_lock_max"] == 500
         for part in stored.PARTS:
             stored.check_checkpoint(cluster, part)
@@ -170,6 +173,8 @@ if __name__ == "__main__":
         for engine in stored.ENGINES:
             upgrade(release, program, engine)
         keep_history(release, program)
-        with tempfile.TemporaryDirectory() as temporary:
-            go_back(release, program, Path(temporary))
+        upgrade_jobs.keep_keys(release, with_release(Cluster(), program), restart)
+        for cli in (program, PROGRAM):
+            with tempfile.TemporaryDirectory() as temporary:
+                go_back(release, program, Path(temporary), cli)
         run_in(release, "clients/check", PALISADE_BIN=str(PROGRAM))

@@ -8,6 +8,7 @@ import tempfile
 from pathlib import Path
 
 import pytest
+from clocked import Site
 from cluster import FEW_NODES, PROGRAM, Cluster, wait_until
 
 
@@ -47,6 +48,12 @@ class Shell:
 def cluster():
     with Cluster(size=FEW_NODES) as cluster:
         yield cluster
+
+
+@pytest.fixture
+def site():
+    with Site() as site:
+        yield site
 
 
 @pytest.fixture

@@ -2,8 +2,12 @@
 
 import contextlib
 import re
+import shlex
+from datetime import datetime
+from zoneinfo import ZoneInfo
 
 import pytest
+from clocked import finish
 from cluster import REPOSITORY, Cluster, wait_until
 
 PAGE = (REPOSITORY / "docs/use/cron.md").read_text()
@@ -23,12 +27,12 @@ def rows(shell):
 
 
 @pytest.mark.parametrize("zone", ["EET-2EEST,M3.5.0/3,M10.5.0/4", "Europe/Athens"])
-def test_crontab_line_runs_daily_when_the_clocks_change(shell, zone):
-    minute, hour, line = re.search(r"^(\d+) (\d+) \* \* \* (.*) -- ", PAGE, re.MULTILINE).groups()
-    line = line.replace("nightly", shell.lock)
-    for day in ("03-27", "03-28", "10-30", "10-31"):
-        assert run_at(shell, f"2027-{day} {hour}:{minute}", "sh", "-ec", f"{line} -- echo ran; {line} -- echo again", TZ=zone) == 0
-        assert (shell.read("stdout"), shell.read("stderr")) == ("ran\n", ""), day
+def test_crontab_line_runs_daily_when_the_clocks_change(site, zone):
+    minute, hour, line = re.search(r"^(\d+) (\d+) \* \* \* palisade (.*) -- ", PAGE, re.MULTILINE).groups()
+    for day in ((3, 27), (3, 28), (10, 30), (10, 31)):
+        site.at(datetime(2027, *day, int(hour), int(minute), tzinfo=ZoneInfo("Europe/Athens")))
+        results = [finish(site.launch(*shlex.split(line), "--", "echo", "ran", TZ=zone)) for _ in range(2)]
+        assert results == [("ran", ""), ("", "")], day
 
 
 def test_zone_of_the_expression_wins_and_an_unknown_one_is_refused(shell):
@@ -129,7 +133,8 @@ def test_program_says_when_it_records_a_key_that_can_recur(shell):
         assert shell.run("palisade", "lock", shell.lock, *options, "--", "true") == 0
         return "--keep-keys" in shell.read("stderr")
 
-    assert says("--once", "a.csv") and says("--once", "193000")
+    assert not says("--once", "shop7-202701")
+    assert says("--once", "a.csv") and says("--once", "193000") and says("--once", "202701")
     assert not says("--once", "2027-01-01") and not says("--once", "b.csv", "--quiet")
     assert not says("--once", "c.csv", "--keep-keys") and not says("--once", "d.csv")
 

@@ -72,6 +72,17 @@ impl OnceRecord {
         self.keys.iter().any(|done| done == key)
     }
 
+    /// Returns the keys with which the job has last succeeded, the oldest first.
+    pub fn keys(&self) -> &[String] {
+        &self.keys
+    }
+
+    /// Takes back a key, so that the job runs for it again.
+    pub async fn remove(&mut self, guard: &LockGuard, key: &str) -> Result<(), RecordError> {
+        self.keys.retain(|done| done != key);
+        save(guard, &json!(self.keys).to_string()).await
+    }
+
     /// Records that the job has succeeded with this key. During an outage, this waits without a limit.
     pub async fn add(self, guard: &LockGuard, key: &str) -> Result<(), RecordError> {
         Ok(guard.save_result(&self.with_key(key)).await?)

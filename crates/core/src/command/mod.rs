@@ -36,7 +36,7 @@ pub use self::holder::{
     Acquire, AcquirePart, Cancel, HoldOptions, LockDelay, Release, ReportProgress, SetCheckpoint,
     SetMetadata, Wait,
 };
-pub use self::restore::{BackupItem, ItemName, ItemValue, Restore};
+pub use self::restore::{BackupItem, ItemName, ItemValue, JobPart, JobState, Restore};
 
 pub use crate::aliases::command::*;
 
@@ -149,7 +149,7 @@ pub struct ClusterVersion(pub u8);
 
 impl ClusterVersion {
     /// The newest version that this build supports. It supports all earlier ones as well.
-    pub const CURRENT: Self = Self(6);
+    pub const CURRENT: Self = Self(7);
     /// No cluster may have this version. The release 6f68d71 used its number for another format.
     pub const UNUSED: Self = Self(2);
     /// From this version on, a checkpoint stays until a holder deletes it, and the resources of a lock-delay rule count for a
@@ -165,6 +165,8 @@ impl ClusterVersion {
     pub const HAS_LASTING_HISTORY: Self = Self(6);
     /// From this version on, the table keeps the schedules and options of jobs (`job_details.rs`).
     pub const HAS_JOB_DETAILS: Self = Self(6);
+    /// From this version on, jobs keep their month keys and have a timeline (`job_timeline.rs`), and backups contain whole jobs.
+    pub const HAS_JOB_TIMELINES: Self = Self(7);
 }
 
 /// Starts a new lease epoch at the index of this entry. A repeated command with the same fields has no

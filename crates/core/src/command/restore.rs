@@ -6,7 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{SetDelayRule, SetLimits};
 use crate::access::Account;
-use crate::ids::{LockName, LockPrefix, Principal, Slot};
+use crate::ids::{LockName, LockPrefix, Principal, Slot, WallTime};
+use crate::job_details::Schedule;
+use crate::job_timeline::Gap;
+use crate::jobs::OlderKey;
 use crate::payload::Checkpoint;
 
 /// Restores each item that is newer than what the table has.
@@ -32,6 +35,39 @@ pub enum ItemValue {
     DelayRule(SetDelayRule),
     Checkpoint(LockName, Slot, Option<Checkpoint>),
     Principal(Principal, Option<Account>),
+    /// Belongs to the checkpoint of the lock's slot 0, whose name and version it has, and must be restored after it. Needs
+    /// [`ClusterVersion::HAS_JOB_TIMELINES`](super::ClusterVersion::HAS_JOB_TIMELINES).
+    Job(LockName, JobPart),
+}
+
+/// What a job has besides its record. All older keys of a job wouldn't fit into one log entry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum JobPart {
+    State(JobState),
+    /// The oldest comes first.
+    OlderKeys(Vec<OlderKey>),
+}
+
+/// Everything except the keys that decides whether a job runs or is late. Backup files contain it as JSON.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct JobState {
+    /// Like [`BackupItem::changed`]. An invocation that fails changes the schedule, but not the checkpoint.
+    pub changed: u64,
+    /// The checkpoint is a user's own list, although it looks like a record.
+    pub is_plain: bool,
+    pub schedule: Option<Schedule>,
+    pub keeps_keys: bool,
+    pub missed: Option<WallTime>,
+    pub has_times_of_day: bool,
+    pub gaps: Vec<Gap>,
+    pub early_keys: Vec<String>,
+}
+
+impl Restore {
+    pub fn has_jobs(&self) -> bool {
+        self.items.iter().any(|item| matches!(item.value, ItemValue::Job(..)))
+    }
 }
 
 /// The key under which a restore compares the versions of one item.
@@ -53,12 +89,13 @@ impl BackupItem {
             ItemValue::DelayRule(set) => ItemName::DelayRule(set.prefix.clone()),
             ItemValue::Checkpoint(lock, slot, _) => ItemName::Checkpoint(lock.clone(), *slot),
             ItemValue::Principal(principal, _) => ItemName::Principal(principal.clone()),
+            ItemValue::Job(lock, _) => ItemName::Checkpoint(lock.clone(), Slot(0)),
         }
     }
 
     pub fn is_removal(&self) -> bool {
         match &self.value {
-            ItemValue::Settings(_) => false,
+            ItemValue::Settings(_) | ItemValue::Job(..) => false,
             ItemValue::DelayRule(set) => set.rule.is_none(),
             ItemValue::Checkpoint(_, _, checkpoint) => checkpoint.is_none(),
             ItemValue::Principal(_, account) => account.is_none(),

@@ -216,6 +216,8 @@ pub enum BadArgument {
     /// The limits in a backup are so low that restoring them would drop checkpoints that holders have saved in this
     /// incarnation.
     DropsCheckpoints,
+    /// A job can't be restored before its checkpoint, or below cluster version 7.
+    JobWithoutRecord,
 }
 
 /// The limit that was reached.

@@ -6,7 +6,9 @@ use super::LockTable;
 use crate::command::ClusterVersion;
 use crate::ids::{LockName, WallTime};
 use crate::job_details::{JobDetails, JobOptions};
+use crate::job_timeline::JobTimeline;
 use crate::jobs::KeyClock;
+use crate::recurring::{can_recur, has_times_of_day};
 use crate::runs::Run;
 
 impl LockTable {
@@ -42,8 +44,52 @@ impl LockTable {
         }
     }
 
+    /// Returns the timeline of a job, which is empty below cluster version 7.
+    pub fn job_timeline(&self, lock: &LockName) -> JobTimeline {
+        self.jobs.timelines.get(lock).map(Arc::as_ref).cloned().unwrap_or_default()
+    }
+
+    /// Returns whether a job takes a key such as `202701` for a month rather than a time of day.
+    pub fn keeps_month_keys(&self, lock: &LockName, now: WallTime) -> bool {
+        self.has_job_timelines()
+            && !self.jobs.timelines.get(lock).is_some_and(|timeline| timeline.has_times_of_day)
+            && !has_times_of_day(&self.record(lock).unwrap_or_default(), now)
+    }
+
+    /// Returns the clock by which one key of a job ages.
+    pub(super) fn clock_of_key(&self, lock: &LockName, key: &str, now: WallTime) -> KeyClock {
+        if can_recur(key)
+            && self.keeps_month_keys(lock, now)
+            && !self.jobs.has_key_at_other_hour(lock, key, now)
+        {
+            return KeyClock::ExceptDates(now);
+        }
+        self.key_clock(now)
+    }
+
+    pub(super) fn has_job_timelines(&self) -> bool {
+        self.header.version >= ClusterVersion::HAS_JOB_TIMELINES
+    }
+
+    pub(super) fn change_timeline(&mut self, lock: &LockName, change: impl FnOnce(&mut JobTimeline)) {
+        if !self.has_job_timelines() {
+            return;
+        }
+        let changed = self.this_change();
+        let timeline =
+            Arc::make_mut(Arc::make_mut(&mut self.jobs).timelines.entry(lock.clone()).or_default());
+        timeline.changed = changed;
+        change(timeline);
+    }
+
     /// Stores the options of a start. The job must have a record, or be about to get one.
     pub(super) fn take_options(&mut self, lock: &LockName, options: JobOptions, now: WallTime) {
+        let old = self.job_details(lock).options.schedule;
+        self.change_timeline(lock, |timeline| {
+            if let Some(new) = &options.schedule {
+                timeline.start(old.as_ref(), new, now);
+            }
+        });
         self.change_details(lock, |details| details.start(options, now));
     }
 

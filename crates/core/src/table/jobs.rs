@@ -36,7 +36,7 @@ impl LockTable {
         self.jobs.locks().filter(is_job).map(|lock| self.job(lock)).chain(only_in_runs)
     }
 
-    /// Returns the jobs of which only the keys are known, for example after a restore. [`jobs`](Self::jobs) leaves them out, because
+    /// Returns the jobs of which only the keys are known, for example from an older backup. [`jobs`](Self::jobs) leaves them out, because
     /// this reads all checkpoints.
     pub fn jobs_without_runs(&self) -> impl Iterator<Item = JobSummary<'_>> {
         let saved = self
@@ -94,7 +94,7 @@ impl LockTable {
         self.slot_memories.get(lock, Slot(0))?.checkpoint.as_ref()
     }
 
-    fn record(&self, lock: &LockName) -> Option<Vec<String>> {
+    pub(super) fn record(&self, lock: &LockName) -> Option<Vec<String>> {
         parse_record(self.first_checkpoint(lock)?.data.as_bytes())
     }
 
@@ -147,8 +147,13 @@ impl LockTable {
         for key in old.iter().flatten().take(RECORD_KEYS_MAX).take_while(|key| !new.contains(key)) {
             jobs.keep_key(lock, key, now);
         }
+        let (_, options) = JobOptions::split(self.metadata_of(holder));
+        let schedule = options.as_ref().and_then(|options| options.schedule.as_ref());
+        self.change_timeline(lock, |timeline| {
+            timeline.record(&old.unwrap_or_default(), &new, schedule, wall)
+        });
         // At the grant of its first start, the job had no record yet.
-        if let (_, Some(options)) = JobOptions::split(self.metadata_of(holder)) {
+        if let Some(options) = options {
             self.take_options(lock, options, wall);
         }
     }
@@ -192,7 +197,7 @@ impl LockTable {
     /// Puts the key of a new holder back into the record, if it has left it. So each client skips the run, without knowing of
     /// older keys.
     fn recall_key(&mut self, lock: &LockName, key: &str, wall: WallTime) {
-        let clock = self.key_clock(wall);
+        let clock = self.clock_of_key(lock, key, wall);
         if self.jobs.get(lock).is_none() || !Arc::make_mut(&mut self.jobs).take_key(lock, key, clock) {
             return;
         }

@@ -29,6 +29,7 @@ mod ending;
 mod expire_sessions;
 mod fullness;
 mod grant;
+mod job_backup;
 mod job_details;
 mod jobs;
 mod leader_ready;

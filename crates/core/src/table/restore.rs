@@ -32,13 +32,14 @@ impl LockTable {
         item: &BackupItem,
         by: &Principal,
     ) -> Result<RestoreResult, Refusal> {
-        // Changes made since this cluster was bootstrapped have numbers above the token base. The number of a restored
-        // item is capped at the token base. So a backup never overwrites such a change, even if the file has a higher
-        // number.
         let base = self.header.token_base.get();
-        let (name, changed) =
-            (item.name(), Change { number: item.changed.min(base), original: item.changed });
+        let (name, changed) = (item.name(), self.restored_change(item.changed));
         let stored = self.last_change(&name);
+        if let ItemValue::Job(lock, part) = &item.value
+            && stored == changed
+        {
+            return self.restore_job(lock, part);
+        }
         if stored == changed || stored.number == item.changed {
             return Ok(RestoreResult::Unchanged);
         }
@@ -62,6 +63,7 @@ impl LockTable {
             ItemValue::Checkpoint(lock, slot, checkpoint) => {
                 self.restore_checkpoint(lock, *slot, checkpoint.clone(), changed)?;
             }
+            ItemValue::Job(..) => return Err(Refusal::BadArgument(BadArgument::JobWithoutRecord)),
             // With `--insecure`, every caller is `anonymous`. Anybody could then restore an admin whose access token
             // still works after the cluster was secured.
             ItemValue::Principal(..) if by.as_str() == Principal::ANONYMOUS => {
@@ -73,6 +75,13 @@ impl LockTable {
             }
         }
         Ok(RestoreResult::Restored)
+    }
+
+    /// Returns the version of a restored item. Changes made since this cluster was bootstrapped have numbers above the token base.
+    /// The number of a restored item is capped at the token base. So a backup never overwrites such a change, even if the file
+    /// has a higher number.
+    pub(super) fn restored_change(&self, original: u64) -> Change {
+        Change { number: original.min(self.header.token_base.get()), original }
     }
 
     /// Returns whether these limits would make the table forget a checkpoint that a holder has saved or deleted since
@@ -112,6 +121,7 @@ impl LockTable {
         let limits = self.slot_memory_limits();
         self.slot_memories.check_room(lock, slot, checkpoint.as_ref(), limits)?;
         self.slot_memories.check_nothing_is_forgotten(lock, slot, checkpoint.as_ref(), limits)?;
+        self.forget_restored_job(lock, slot);
         self.follow_record(lock, slot, checkpoint.as_ref(), None);
         self.slot_memories.save_checkpoint(lock, slot, checkpoint, changed, limits);
         Ok(())

@@ -7,7 +7,7 @@ use crate::command::ClusterVersion;
 use crate::history::EndedHold;
 use crate::ids::Slot;
 use crate::reply::EndReason;
-use crate::runs::{Label, Run, Runs};
+use crate::runs::{Label, OVERTAKEN, Outcome, Run, Runs};
 use crate::session::HeldPart;
 
 impl LockTable {
@@ -27,6 +27,9 @@ impl LockTable {
             self.slot_memory(&part.lock, part.slot).and_then(|memory| memory.checkpoint.as_ref());
         if let Some(mut run) = Run::of(hold, label, checkpoint) {
             run.hold.number = self.history.next_number();
+            if run.detail == OVERTAKEN && run.outcome != Outcome::Done && self.has_job_timelines() {
+                run.outcome = Outcome::Skipped;
+            }
             self.remember_result(&run);
             Arc::make_mut(&mut self.runs).remember(run);
         }

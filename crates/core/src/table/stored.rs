@@ -1,5 +1,5 @@
 //! Encodes the table. What later cluster versions have added follows the fields of the first one: the runs from version 4 on, the
-//! jobs from 5 on, and the lasting part of the history and the details of jobs from 6 on.
+//! jobs from 5 on, the lasting part of the history and the details of jobs from 6 on, and the timelines of jobs from 7 on.
 
 use std::fmt;
 use std::sync::Arc;
@@ -34,6 +34,7 @@ impl Serialize for LockTable {
             self.remembers_jobs(),
             self.history.lasting.is_some(),
             self.has_job_details(),
+            self.has_job_timelines(),
         ];
         let mut parts = serializer.serialize_tuple(1 + additions.map(usize::from).iter().sum::<usize>())?;
         parts.serialize_element(&CommonFields(self))?;
@@ -49,13 +50,16 @@ impl Serialize for LockTable {
         if self.has_job_details() {
             parts.serialize_element(&self.jobs.details)?;
         }
+        if self.has_job_timelines() {
+            parts.serialize_element(&self.jobs.timelines)?;
+        }
         parts.end()
     }
 }
 
 impl<'de> Deserialize<'de> for LockTable {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_tuple(5, TableVisitor)
+        deserializer.deserialize_tuple(6, TableVisitor)
     }
 }
 
@@ -84,6 +88,10 @@ impl<'de> Visitor<'de> for TableVisitor {
         if table.has_job_details() {
             Arc::make_mut(&mut table.jobs).details =
                 parts.next_element()?.ok_or_else(|| Error::invalid_length(4, &self))?;
+        }
+        if table.has_job_timelines() {
+            Arc::make_mut(&mut table.jobs).timelines =
+                parts.next_element()?.ok_or_else(|| Error::invalid_length(5, &self))?;
         }
         Ok(table)
     }

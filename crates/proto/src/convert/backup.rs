@@ -5,7 +5,7 @@
 
 use palisade_core::access::{Account, Credential, Overlap};
 use palisade_core::command::{
-    BackupItem, ClusterVersion, Command, ItemValue, Restore, SetDelayRule, SetLimits,
+    BackupItem, ClusterVersion, Command, ItemValue, JobPart, JobState, Restore, SetDelayRule, SetLimits,
 };
 use palisade_core::history::HistorySizes;
 use palisade_core::ids::{KeyId, LockName, LockPrefix, Millis, Principal, Slot, WallTime};
@@ -17,7 +17,7 @@ use palisade_core::usage::Usage;
 use serde::{Deserialize, Serialize};
 
 use super::admin::{self, Settings};
-use super::{BadArgument, access, common, refusal, watch};
+use super::{BadArgument, access, backup_jobs, common, refusal, watch};
 use crate::v1::{self, restore_result::Kind};
 
 /// The version of the file format.
@@ -65,6 +65,18 @@ pub enum Line {
     Incident(v1::Incident),
     /// A hold that ended without an incident.
     EndedHold(v1::EndedHold),
+    /// Follows the checkpoint of a job, and has its `changed`.
+    Job {
+        lock: LockName,
+        changed: u64,
+        value: JobState,
+    },
+    /// Follows a `Job` with some of its older keys.
+    JobKeys {
+        lock: LockName,
+        changed: u64,
+        value: String,
+    },
 }
 
 /// Leaves out `next_unknown`, because earlier releases refuse a backup with a field that they don't know. A reader derives it from
@@ -161,6 +173,12 @@ impl Line {
                 let account = value.map(|saved| account_from(&name, saved, now)).transpose()?;
                 (changed, ItemValue::Principal(name, account))
             }
+            Self::Job { lock, changed, value } => {
+                (changed, ItemValue::Job(lock, backup_jobs::state_from(value)?))
+            }
+            Self::JobKeys { lock, changed, value } => {
+                (changed, ItemValue::Job(lock, backup_jobs::keys_from(&value)?))
+            }
             Self::Incident(_) | Self::EndedHold(_) => return Ok(None),
         };
         Ok(Some(BackupItem { changed, value }))
@@ -192,6 +210,10 @@ impl From<BackupItem> for Line {
                 Self::Checkpoint { lock, slot, changed, value }
             }
             ItemValue::Principal(name, value) => Self::Principal { name, changed, value: value.map(account) },
+            ItemValue::Job(lock, JobPart::State(value)) => Self::Job { lock, changed, value },
+            ItemValue::Job(lock, JobPart::OlderKeys(keys)) => {
+                Self::JobKeys { lock, changed, value: backup_jobs::keys(&keys) }
+            }
         }
     }
 }
@@ -326,6 +348,9 @@ mod tests {
             json!({ "ended_hold": {} }),
             json!({ "principal": { "name": "a", "changed": 7 } }),
             json!({ "session": {} }),
+            json!({ "job_keys": { "lock": "l", "changed": 7, "value": "AAAA" } }),
+            json!({ "job_keys": { "lock": "l", "changed": 7, "value": "A".repeat(64_000) } }),
+            json!({ "job": { "lock": "l", "changed": 7, "value": JobState { early_keys: vec!["\n".into()], ..JobState::default() } } }),
         ] {
             assert!(!is_accepted(&line, 1), "{line}");
         }

@@ -49,6 +49,9 @@ pub(super) fn bad_argument(what: BadArgument) -> v1::Error {
         BadArgument::Insecure => {
             (0, "a cluster with --insecure has no principals; start its nodes without this option".to_owned())
         }
+        BadArgument::JobWithoutRecord => {
+            (0, "the checkpoint with the job's last keys must be restored first".into())
+        }
         BadArgument::DropsCheckpoints => (
             0,
             "the limits in the backup are too low for the checkpoints that this cluster has saved; \

@@ -13,6 +13,7 @@
 pub mod access;
 pub mod admin;
 pub mod backup;
+mod backup_jobs;
 mod bad_argument;
 mod batch;
 pub mod common;

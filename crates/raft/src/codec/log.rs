@@ -44,6 +44,7 @@ pub fn encode_command(envelope: &Envelope) -> Bytes {
         Command::SetVersion(set) => set.version.0.max(FIRST_VERSION),
         Command::Bootstrap(bootstrap) => bootstrap.version.0.max(FIRST_VERSION),
         Command::ReopenSession(_) => ClusterVersion::REOPENS_SESSIONS.0,
+        Command::Restore(restore) if restore.has_jobs() => ClusterVersion::HAS_JOB_TIMELINES.0,
         _ => FIRST_VERSION,
     };
     Bytes::copy_from_slice(&encode_as(version, envelope))

@@ -9,7 +9,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use palisade_core::command::ItemName;
+use palisade_core::command::{ClusterVersion, Command, ItemName};
 use palisade_core::table::LockTable;
 use palisade_proto::convert::backup::{self, Line};
 use palisade_proto::convert::{self, BadArgument, watch};
@@ -21,12 +21,16 @@ use tokio::time::{Instant, sleep};
 
 use super::Call;
 use super::history::incidents_of;
-use super::lists::page;
+use super::lists::PAGE_BYTES_MAX;
 
 /// The copy of the table is dropped if no page was read for this time.
 const IDLE_MAX: Duration = Duration::from_secs(5);
 /// Maximum number of lines in a page.
 const PAGE_LINES_MAX: usize = 1_000;
+/// Maximum size of the lines in a page. The rest is for its header and its cursor.
+const LINES_BYTES_MAX: usize = PAGE_BYTES_MAX - (4 << 10);
+/// The tag and the length of a line in a response.
+const LINE_HEAD_BYTES: usize = 4;
 
 /// Where the next page of a backup begins. Clients get it as JSON in `next`.
 ///
@@ -36,7 +40,7 @@ const PAGE_LINES_MAX: usize = 1_000;
 /// keep ending.
 #[derive(Serialize, Deserialize)]
 enum Cursor {
-    /// Settings, lock-delay rules, principals and checkpoints.
+    /// Settings, lock-delay rules, principals, and checkpoints with their jobs.
     Items(Option<ItemName>),
     /// Holds that were lost, for example because they expired.
     Incidents(Option<u64>),
@@ -74,9 +78,10 @@ impl RunningBackup {
 
 impl Call<'_> {
     pub(crate) fn backup(&self, request: &v1::BackupRequest) -> Option<Proposal> {
-        let cursor = request.cursor.clone();
+        let request = request.clone();
         self.read_in_background(move |coordinator, table| {
-            match coordinator.leader.running_backup.source(table, cursor.is_empty()).page(&cursor) {
+            match coordinator.leader.running_backup.source(table, request.cursor.is_empty()).respond(&request)
+            {
                 Ok(page) => response::Result::Backup(page),
                 Err(bad) => response::Result::Error(bad.into()),
             }
@@ -84,10 +89,16 @@ impl Call<'_> {
     }
 
     pub(crate) fn restore(&self, request: &v1::RestoreRequest) -> Option<Proposal> {
-        self.command(
-            backup::restore(self.principal(), request, self.coordinator.wall_time()),
-            convert::session::reply,
-        )
+        let command = backup::restore(self.principal(), request, self.coordinator.wall_time());
+        let ClusterVersion(version) = self.coordinator.replica.read(|table| table.header().version);
+        let ClusterVersion(needed) = ClusterVersion::HAS_JOB_TIMELINES;
+        // A node with an earlier release would stop at this entry.
+        if version < needed && matches!(&command, Ok(Command::Restore(restore)) if restore.has_jobs()) {
+            return self.fail(BadArgument::new(format!(
+                "restoring a job needs cluster version {needed}, but it is {version}; run `palisade admin upgrade`"
+            )));
+        }
+        self.command(command, convert::session::reply)
     }
 }
 
@@ -110,15 +121,32 @@ impl BackupSource {
 
     /// Returns the page at `cursor`, which is empty for the first page.
     pub fn page(&self, cursor: &str) -> Result<v1::BackupResponse, BadArgument> {
-        let cursor = match cursor {
+        self.respond(&v1::BackupRequest { cursor: cursor.to_owned(), with_jobs: true })
+    }
+
+    fn respond(&self, request: &v1::BackupRequest) -> Result<v1::BackupResponse, BadArgument> {
+        let cursor = match request.cursor.as_str() {
             "" => Cursor::Items(None),
             text => serde_json::from_str(text)
                 .map_err(|_| BadArgument::new("the cursor must be empty, or `next` of the previous page"))?,
         };
-        let found = self.lines_after(&cursor);
-        let lines = page(found.iter().map(|(_, line)| line.to_json()), &mut false);
-        let last = found.into_iter().take(lines.len()).next_back();
-        let next = last.map(|(cursor, _)| cursor).or_else(|| cursor.next_part());
+        let (mut lines, mut bytes, mut last) = (Vec::new(), 0, None);
+        for (after, line) in self.lines_after(&cursor) {
+            // A job shares the page of its checkpoint, because the next page may come from a later table.
+            let job = match &after {
+                Cursor::Items(Some(name)) if request.with_jobs => self.table.job_backup_items(name),
+                Cursor::Items(_) | Cursor::Incidents(_) | Cursor::OtherHolds(_) => Vec::new(),
+            };
+            let group = [line].into_iter().chain(job.into_iter().map(Line::from));
+            let group: Vec<String> = group.map(|line| line.to_json()).collect();
+            bytes += group.iter().map(|line| line.len() + LINE_HEAD_BYTES).sum::<usize>();
+            if last.is_some() && (bytes > LINES_BYTES_MAX || lines.len() + group.len() > PAGE_LINES_MAX) {
+                break;
+            }
+            lines.extend(group);
+            last = Some(after);
+        }
+        let next = last.or_else(|| cursor.next_part());
         let next = next.map(|next| serde_json::json!(next).to_string()).unwrap_or_default();
         Ok(v1::BackupResponse { header: backup::header(&self.table), lines, next })
     }

@@ -1,6 +1,7 @@
 //! Lists the jobs that must succeed once for each key, and their runs.
 
 use palisade_core::ids::{LockName, Slot, WallTime};
+use palisade_core::job_timeline::Gap;
 use palisade_core::jobs::JobSummary;
 use palisade_core::rights::Rights;
 use palisade_core::runs::{Label, Outcome, Run, recorded_keys};
@@ -72,6 +73,8 @@ fn is_known(table: &LockTable, job: &JobSummary<'_>) -> bool {
 
 fn job(table: &LockTable, summary: &JobSummary<'_>, now: WallTime) -> v1::Job {
     let details = table.job_details(summary.lock);
+    let timeline = table.job_timeline(summary.lock);
+    let gap = |gap: &Gap| v1::JobGap { first_at_us: gap.first.0, resumed_at_us: gap.resumed.0 };
     v1::Job {
         lock: summary.lock.as_str().to_owned(),
         last_run: summary.last_run.map(|run| ended(table, run)),
@@ -83,12 +86,15 @@ fn job(table: &LockTable, summary: &JobSummary<'_>, now: WallTime) -> v1::Job {
             due_at_us: schedule.due.0,
             grace_ms: schedule.grace.0,
             missed_at_us: details.missed.map_or(0, |missed| missed.0),
+            skipped_times: timeline.gaps.iter().map(gap).collect(),
+            early_keys: timeline.early_keys,
         }),
         late: table.is_job_late(summary.lock, now),
         successes: details.successes,
         skipped: details.skipped,
         last_key: table.last_key(summary.lock).unwrap_or_default(),
         keeps_keys: details.options.keeps_keys,
+        keeps_month_keys: table.keeps_month_keys(summary.lock, now),
     }
 }
 

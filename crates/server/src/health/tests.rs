@@ -161,6 +161,16 @@ fn problems_of_machines_leave_the_cluster_healthy() {
 }
 
 #[test]
+fn an_upgrade_skips_version_6() {
+    let mut survey = cluster(3, 0);
+    survey.version = 5;
+    survey.members.iter_mut().for_each(|member| member.node.newest_version = 7);
+    assert_eq!(survey.upgrade().map(|upgrade| upgrade.version), Some(7));
+    survey.members[2].node.newest_version = 6;
+    assert_eq!(survey.upgrade(), None);
+}
+
+#[test]
 fn upgrade_delay_begins_when_the_last_member_starts() {
     let mut survey = cluster(3, 1);
     for (member, uptime_s) in survey.members.iter_mut().zip([90, 30, 70, 60]) {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use palisade_core::command::ClusterVersion;
 use palisade_proto::v1::Problem;
 
 use super::{Code, Member, Survey, format_seconds, join_names};
@@ -26,7 +27,8 @@ impl Survey {
         let version = self.supported_version();
         let wait = self.members.iter().map(|member| member.report.upgrade_after_s).max()?;
         let uptime = self.members.iter().map(|member| member.node.uptime_s).min()?;
-        (version > self.version)
+        // Version 6 forgets month keys, so a cluster below it waits until all members support a later one.
+        (version > self.version && version != u32::from(ClusterVersion::HAS_JOB_DETAILS.0))
             .then_some(Upgrade { version, due_in: Duration::from_secs(wait.saturating_sub(uptime)) })
     }
 

@@ -19,6 +19,7 @@ mod end_session;
 mod end_wait;
 mod exactly_once;
 mod expire_sessions;
+mod job_timeline;
 mod leader_ready;
 mod multi_lock;
 mod open_session;

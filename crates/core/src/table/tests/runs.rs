@@ -18,12 +18,12 @@ fn start(test: &mut TestTable, metadata: &str, checkpoint: &str) -> SessionId {
     session
 }
 
-fn run(test: &mut TestTable, metadata: &str, checkpoint: &str) {
+pub(super) fn run(test: &mut TestTable, metadata: &str, checkpoint: &str) {
     let session = start(test, metadata, checkpoint);
     test.close(session);
 }
 
-fn outcomes(test: &TestTable) -> Vec<(String, Outcome)> {
+pub(super) fn outcomes(test: &TestTable) -> Vec<(String, Outcome)> {
     test.table.runs().of_lock(&lock("job")).map(|run| (run.key.clone(), run.outcome)).collect()
 }
 
@@ -83,7 +83,7 @@ fn a_label_leaves_the_metadata_of_the_user_unchanged() {
 }
 
 /// Does what `once` of a client does, and returns whether the job has run.
-fn once(test: &mut TestTable, key: &str) -> bool {
+pub(super) fn once(test: &mut TestTable, key: &str) -> bool {
     once_with(test, key, &JobOptions::default())
 }
 
@@ -143,10 +143,10 @@ fn a_job_keeps_its_results_until_its_record_is_gone() {
     assert_eq!(test.table.jobs().count(), 0);
 }
 
-const HOUR: u64 = 3_600_000_000;
+pub(super) const HOUR: u64 = 3_600_000_000;
 
 /// Starts an hourly job for this hour.
-fn hourly(test: &mut TestTable, hour: u64) {
+pub(super) fn hourly(test: &mut TestTable, hour: u64) {
     let (tick, due) = (WallTime(hour * HOUR), WallTime((hour + 1) * HOUR));
     let schedule =
         Schedule { expression: "@hourly".into(), zone: "UTC".into(), tick, due, grace: Millis(600_000) };

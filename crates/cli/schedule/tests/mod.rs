@@ -1,3 +1,5 @@
+mod invocations;
+
 use std::collections::BTreeSet;
 
 use jiff::civil::DateTime;
@@ -122,6 +124,8 @@ fn bad_schedules_say_what_is_wrong() {
         ("", "has 0"),
         ("0 30 4 * * *", "has 6"),
         ("*-*-* 04:30:00", "five fields"),
+        ("weekly", "'0 0 * * 1', which is Monday"),
+        ("CRON_TZ=UTC Quarterly", "'0 0 1 1,4,7,10 *'"),
         ("@reboot", "@daily"),
         ("61 4 * * *", "minute, hour"),
         ("0 22-2 * * *", "22-23,0-2"),

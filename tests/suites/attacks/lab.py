@@ -113,6 +113,7 @@ def prepare_and_enter(directory):
     # The shell is the first process of its namespace, so it reaps orphaned processes.
     inside = ["sh", "-c", 'ip link set lo up && "$@"; exit $?', "sh", python, *sys.argv]
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PALISADE")}
+    environment |= {name: value for name, value in os.environ.items() if name == "PALISADE_IO_THREADS"}
     temporary = directory / "tmp"
     temporary.mkdir(exist_ok=True)
     temporary.chmod(0o777)

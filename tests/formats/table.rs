@@ -292,7 +292,7 @@ pub(super) fn with_timeline() -> LockTable {
     };
     apply(super::raise_to(7));
     for (number, tick, record) in
-        [(210, 80, r#"["a","193000"]"#), (211, 1_u64 << 52, r#"["a","193000","b"]"#)]
+        [(210, 80, r#"["a","193100","193000"]"#), (211, 1_u64 << 52, r#"["a","193000","b"]"#)]
     {
         let times = format!(r#""tick":{tick},"due":{}"#, tick + 1);
         let metadata = payload(&JOB_WITH_OPTIONS.replace(r#""tick":71,"due":72"#, &times));

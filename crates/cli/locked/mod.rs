@@ -129,6 +129,7 @@ async fn run_once(
     let acquired = tokio::select! {
         acquired = acquire(globals, &client, plan, options) => acquired,
         () = scheduled::until_overtaken(globals, plan) => {
+            scheduled::warn_if_unreachable(&client, plan).await;
             let _ = timeout(STOP_MAX, client.close()).await;
             return Ok(Exit::OK);
         }

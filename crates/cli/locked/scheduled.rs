@@ -3,7 +3,7 @@
 use std::future::pending;
 use std::time::Duration;
 
-use palisade_client::OnceRecord;
+use palisade_client::{Client, OnceRecord};
 use palisade_core::command::ClusterVersion;
 use palisade_core::runs::OVERTAKEN;
 use tokio::time::{sleep, timeout};
@@ -39,6 +39,16 @@ pub(super) async fn until_overtaken(globals: &Globals, plan: &LockPlan<'_>) {
             return announce(globals, plan, once, &reason);
         }
         sleep(CLOCK_INTERVAL).await;
+    }
+}
+
+/// With a wrong endpoint, a frequent job would otherwise exit with 0 forever, and no cluster would know that it is late.
+pub(super) async fn warn_if_unreachable(client: &Client, plan: &LockPlan<'_>) {
+    if !matches!(timeout(LOOKUP_MAX, client.status(true)).await, Ok(Ok(_))) {
+        say!(
+            "palisade: warning: {} has missed a run, and no node responds; check the cluster and the context's endpoints",
+            plan.display_names
+        );
     }
 }
 

@@ -26,7 +26,7 @@ pub struct Gap {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct JobTimeline {
-    /// The job has had a key such as `193000`, so its key `202701` is a time of day too.
+    /// The job has had keys such as `193000`, so its key `202701` is a time of day too.
     pub has_times_of_day: bool,
     /// The oldest comes first.
     pub gaps: Vec<Gap>,

@@ -27,10 +27,11 @@ pub fn may_be_date(key: &str, used_at: WallTime) -> bool {
 /// Returns whether the keys of a record show that their job writes the time of day as six digits.
 pub(crate) fn has_times_of_day(keys: &[String], now: WallTime) -> bool {
     let recurring = || keys.iter().filter(|key| can_recur(key));
-    let is_only_time = |key: &String| times_of_day(key).next().is_some() && !may_be_date(key, now);
+    let is_only_time = |key: &&String| times_of_day(key).next().is_some() && !may_be_date(key, now);
     let dates = recurring().flat_map(|key| times_of_day(key).find(|number| is_date(number, now)));
     let years: BTreeSet<&str> = dates.map(|date| &date[..4]).collect();
-    recurring().any(is_only_time) || years.len() >= MINUTES_MIN
+    // A single one is more likely an ID, such as `order-104512`.
+    recurring().filter(is_only_time).count() >= 2 || years.len() >= MINUTES_MIN
 }
 
 /// Returns the keys that the same job would have at other hours if this key were a time, except those that read as dates too.

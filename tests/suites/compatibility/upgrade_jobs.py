@@ -8,7 +8,11 @@ from cluster import NODES, PROGRAM
 
 KEYS = {"days": "2027-01-01/{}", "months": "shop{}-202701", "times": "19{:02}01"}
 # The numbers of keys that run again, by cluster version. Of 34 keys, two have left the record.
-REPEATS = {5: {"days": 0, "months": 0, "times": 0}, 6: {"days": 0, "months": 2, "times": 2}, 7: {"days": 0, "months": 0, "times": 2}}
+REPEATS = {
+    5: {"days": 0, "months": 0, "times": 0},
+    6: {"days": 0, "months": 2, "times": 2},
+    7: {"days": 0, "months": 0, "times": 2},
+}
 # The nodes hash a table of up to 64 KiB at every multiple of this log index. The interval doubles with the size.
 HASH_INTERVAL = 4096
 

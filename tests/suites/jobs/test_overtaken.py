@@ -40,7 +40,8 @@ def test_only_the_newest_time_runs_after_an_outage(site):
         old = site.at("2031-01-07 01:00").launch("lock", "job", "--schedule", FREQUENT, "--skip-overtaken", "--wait", "1h", "false")
         assert "waiting up to" in old.stderr.readline()
         new = site.at("2031-01-07 01:05").begin(FREQUENT)
-        assert "its next scheduled time" in finish(old)[1]
+        _, messages = finish(old)
+        assert "its next scheduled time" in messages and "warning: job has missed a run" in messages
     assert finish(new) == ("01:05", "")
 
 

@@ -134,7 +134,8 @@ def test_program_says_when_it_records_a_key_that_can_recur(shell):
         return "--keep-keys" in shell.read("stderr")
 
     assert not says("--once", "shop7-202701")
-    assert says("--once", "a.csv") and says("--once", "193000") and says("--once", "202701")
+    assert says("--once", "a.csv") and says("--once", "193000")
+    assert says("--once", "193100") and says("--once", "202701")
     assert not says("--once", "2027-01-01") and not says("--once", "b.csv", "--quiet")
     assert not says("--once", "c.csv", "--keep-keys") and not says("--once", "d.csv")
 

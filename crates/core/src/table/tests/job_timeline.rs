@@ -36,6 +36,12 @@ fn month_keys_are_kept_in_every_version_but_6() {
 }
 
 #[test]
+fn one_id_does_not_turn_months_into_times() {
+    let keys = [numbered("shop#-202701", 40), vec!["order-104512".to_owned()]].concat();
+    assert_eq!(repeats(&keys, [7, 7]), 0);
+}
+
+#[test]
 fn times_of_day_recur_as_in_version_6() {
     let two_hours = [numbered("19#01", 60), numbered("20#01", 60)].concat();
     let two_tasks: Vec<String> =

@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::change::Change;
 use crate::ids::WallTime;
 use crate::job_details::Schedule;
 use crate::recurring::has_times_of_day;
-use crate::table::Change;
 
 /// Number of gaps that a job remembers.
 pub const GAPS_MAX: usize = 10;

@@ -11,6 +11,7 @@
 pub mod access;
 pub mod acquisitions;
 mod aliases;
+mod change;
 pub mod command;
 pub mod event;
 pub mod floors;

@@ -68,11 +68,11 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 pub use self::assemble::TableContents;
-pub use self::backup::Change;
 pub use self::check::{CheckResult, ClaimedHold};
 pub use self::fullness::Fullness;
 pub use self::remembered::{EndedSession, SlotMemory};
 pub use self::view::{HoldView, LockView, SlotView, WaiterView};
+pub use crate::change::Change;
 
 use self::backup::Changes;
 use self::remembered::EndedSessions;

@@ -82,6 +82,8 @@ def test_lock_and_drill_give_the_same_environment_and_publish_the_same(shop, job
         else:
             assert drill(shop, script, "--publish", shop.url, *options)[0] == (0 if files else 2)
         results.append((environment(shop), current_files(shop)))
+    # A drill also gives its runs the idempotency key that `lock` sets only with --once or --schedule.
+    assert results[1][0].pop("PALISADE_IDEMPOTENCY_KEY") == f"{results[1][0]['PALISADE_LOCK']}:drill-TOKEN"
     assert results[0] == results[1]
     assert results[0][1] == (files or {"/old": "earlier\n"})
 

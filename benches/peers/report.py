@@ -83,6 +83,8 @@ MEASURES = {
     "check_cpu": ("w5", "W5 server CPU per check", "ms", "less", field("m/srv_cpu_per_1k")),
     "crowd": ("w6", "W6 time to the next grant", "s", "less", field("first_grant_s")),
     "crowd_renewed": ("w6", "W6 time until all sessions are renewed", "s", "less", field("renewed_s")),
+    "follower_killed": ("w7-kill", "W7 SIGKILL of a follower, longest time without a grant", "s", "less", field("gap_s")),
+    "follower_stopped": ("w7-stop", "W7 SIGSTOP of a follower, longest time without a grant", "s", "less", field("gap_s")),
     "memory": ("memory", "Memory of all nodes after the run", "MB", "less", field("pss_mb")),
     "memory_anon": ("memory", "Anonymous memory of all nodes after the run", "MB", "less", field("anon_mb")),
 }

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use crate::backend::Backend;
 use crate::cluster::{Cluster, Service};
-use crate::work::{self, Load};
+use crate::work::{self, Load, Victim};
 use crate::{ProgramArgs, bare_log, etcd, palisade, redis, zookeeper};
 
 /// TTL of all sessions and leases.
@@ -110,6 +110,8 @@ enum Workload {
     W5,
     /// Failover with many clients; only for Palisade
     W6,
+    /// The follower that commits wait for gets SIGKILL, and later SIGSTOP
+    W7,
 }
 
 /// The kind of a measurement. A workload can consist of several, for example one for each way to stop the leader.
@@ -118,7 +120,7 @@ enum Kind {
     Cycles(Load),
     Handoffs,
     Keepalives,
-    Failover(Signal),
+    Failover(Victim, Signal),
     Checks,
     Crowd,
     /// Memory of the nodes after all other measurements.
@@ -138,6 +140,10 @@ struct Measurement {
 /// Returns one measurement for each number of tasks.
 fn per_task_count(kind: Kind, name: &'static str, tasks: &[usize]) -> Vec<Measurement> {
     tasks.iter().map(|&tasks| Measurement { kind, name, tasks }).collect()
+}
+
+fn failure(victim: Victim, signal: Signal, name: &'static str) -> Measurement {
+    Measurement { kind: Kind::Failover(victim, signal), name, tasks: FAILOVER_TASKS }
 }
 
 #[derive(Args)]
@@ -199,20 +205,23 @@ impl SuiteArgs {
             Workload::W2 => per_task_count(Kind::Handoffs, "w2", &[HANDOFF_SESSIONS]),
             Workload::W3 => per_task_count(Kind::Keepalives, "w3", &[self.leases]),
             Workload::W4 if self.backend.service().can_fail_over() => {
-                let killed = per_task_count(Kind::Failover(Signal::KILL), "w4-kill", &[FAILOVER_TASKS]);
-                let stopped = per_task_count(Kind::Failover(Signal::STOP), "w4-stop", &[FAILOVER_TASKS]);
-                let ended = match self.backend.service() {
-                    Service::Palisade => {
-                        per_task_count(Kind::Failover(Signal::TERM), "w4-end", &[FAILOVER_TASKS])
-                    }
-                    _ => Vec::new(),
-                };
-                [killed, stopped, ended].concat()
+                let mut failures = vec![
+                    failure(Victim::Leader, Signal::KILL, "w4-kill"),
+                    failure(Victim::Leader, Signal::STOP, "w4-stop"),
+                ];
+                if matches!(self.backend.service(), Service::Palisade) {
+                    failures.push(failure(Victim::Leader, Signal::TERM, "w4-end"));
+                }
+                failures
             }
+            Workload::W7 if self.backend.service().can_fail_over() => vec![
+                failure(Victim::FastFollower, Signal::KILL, "w7-kill"),
+                failure(Victim::FastFollower, Signal::STOP, "w7-stop"),
+            ],
             Workload::W6 if self.backend == BackendName::Palisade => {
                 per_task_count(Kind::Crowd, "w6", &CROWDS)
             }
-            Workload::W4 | Workload::W6 => Vec::new(),
+            Workload::W4 | Workload::W6 | Workload::W7 => Vec::new(),
             Workload::W5 => per_task_count(Kind::Checks, "w5", &self.checks),
         }
     }
@@ -302,7 +311,9 @@ impl Suite<'_> {
             },
             Kind::Handoffs => work::handoff(backend, &self.cluster, tasks, duration, &tag).await,
             Kind::Keepalives => work::keepalive(backend, &self.cluster, tasks, TTL).await,
-            Kind::Failover(signal) => work::failover(backend, &mut self.cluster, signal, &tag).await,
+            Kind::Failover(victim, signal) => {
+                work::failover(backend, &mut self.cluster, victim, signal, &tag).await
+            }
             Kind::Checks => work::check(backend, &self.cluster, tasks, duration.min(CHECK_MAX), &tag).await,
             Kind::Crowd => {
                 let crowd = work::Crowd { clients: tasks, sessions: self.arguments.leases, ttl: TTL };

@@ -1,6 +1,6 @@
 //! The failover workload (`w4`): sends the leader a signal that kills, pauses or terminates it, while tasks acquire and release
 //! locks. Measures the time until the first request that began after the signal is granted, and the longest time without any
-//! grant.
+//! grant. The workload `w7` does the same to the follower that commits wait for.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -27,6 +27,16 @@ const WARMUP: Duration = Duration::from_secs(2);
 const RECOVERY: Duration = Duration::from_secs(35);
 /// The rate is measured over this time.
 const RATE_SECS: f64 = 1.0;
+/// A follower that is paused this long falls behind the other one, but doesn't start an election.
+const SETBACK: Duration = Duration::from_millis(100);
+
+/// The node that gets the signal.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Victim {
+    Leader,
+    /// The follower whose responses commit the entries.
+    FastFollower,
+}
 
 /// The times of a request and of its grant, in seconds since `start`.
 type Granted = (f64, f64);
@@ -52,11 +62,12 @@ impl Shared {
     }
 }
 
-/// Runs the workload and returns its results. Afterwards it resumes or restarts the old leader, so that the next
+/// Runs the workload and returns its results. Afterwards it resumes or restarts the victim, so that the next
 /// measurement has a complete cluster. `tag` makes the lock names unique.
 pub(crate) async fn failover(
     backend: &Arc<dyn Backend>,
     cluster: &mut Cluster,
+    victim: Victim,
     signal: Signal,
     tag: &str,
 ) -> Result<Value> {
@@ -80,8 +91,12 @@ pub(crate) async fn failover(
         })
         .collect();
     tokio::time::sleep(WARMUP).await;
+    let node = match victim {
+        Victim::Leader => leader,
+        Victim::FastFollower => make_fast_follower(cluster, leader).await,
+    };
     let signalled = shared.now();
-    cluster.signal(leader, signal);
+    cluster.signal(node, signal);
     let rate_before = shared.rate(signalled, 0.0);
     while shared.now() < signalled + RECOVERY.as_secs_f64() {
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -97,16 +112,26 @@ pub(crate) async fn failover(
     }
     drop(sessions);
     if signal == Signal::STOP {
-        cluster.signal(leader, Signal::CONT);
-        // At first, the old leader still believes that it leads. Wait, so that it isn't mistaken for the current leader.
+        cluster.signal(node, Signal::CONT);
+        // At first, an old leader still believes that it leads. Wait, so that it isn't mistaken for the current leader.
         tokio::time::sleep(Duration::from_secs(2)).await;
         cluster.ready().await?;
     } else {
-        cluster.restart(leader).await?;
+        cluster.restart(node).await?;
     }
     let mut granted = std::mem::take(&mut *shared.granted.lock());
     granted.sort_by(|left, right| left.1.total_cmp(&right.1));
     results(&granted, signalled, rate_before)
+}
+
+/// Sets one follower back and returns the other one, because no service tells which follower its commits wait for.
+async fn make_fast_follower(cluster: &Cluster, leader: usize) -> usize {
+    let slow = (leader + 1) % NODES;
+    cluster.signal(slow, Signal::STOP);
+    tokio::time::sleep(SETBACK).await;
+    cluster.signal(slow, Signal::CONT);
+    tokio::time::sleep(SETBACK * 3).await;
+    (leader + 2) % NODES
 }
 
 /// Returns the results. `granted` must be sorted by the times of the grants.

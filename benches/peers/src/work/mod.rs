@@ -1,4 +1,4 @@
-//! The workloads, which are the same for every service: `grant` (W1), `handoff` (W2), `keepalive` (W3), `failover` (W4),
+//! The workloads, which are the same for every service: `grant` (W1), `handoff` (W2), `keepalive` (W3), `failover` (W4, W7),
 //! `check` (W5) and `crowd` (W6). Each returns its results as a JSON object, which `report.py` reads.
 
 mod check;
@@ -13,7 +13,7 @@ mod tasks;
 pub(crate) use check::check;
 pub(crate) use crowd::Crowd;
 pub(crate) use driver::drive;
-pub(crate) use failover::failover;
+pub(crate) use failover::{Victim, failover};
 pub(crate) use grant::{Load, grant};
 pub(crate) use handoff::handoff;
 pub(crate) use keepalive::keepalive;

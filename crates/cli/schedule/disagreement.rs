@@ -61,7 +61,7 @@ impl Invocation {
         let late = format!("started {} after its scheduled time {key}", span(self.delay().unsigned_abs()));
         if let Some(zone) = zones.iter().find(|zone| self.is_on_time_in(zone)) {
             return Some(format!(
-                "{late}, which is on time in {zone}; begin --schedule with CRON_TZ= and the scheduler's time zone"
+                "{late}, which is on time in {zone}; name the scheduler's time zone in a CRON_TZ= prefix of --schedule"
             ));
         }
         self.has_precedent(evidence).then(|| {

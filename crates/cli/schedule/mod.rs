@@ -124,7 +124,7 @@ fn parse_fields(fields: &[&str]) -> Result<Cron, String> {
         }
         ["@hourly"] => (true, true),
         ["@daily" | "@midnight" | "@weekly" | "@monthly" | "@yearly" | "@annually"] => (false, true),
-        [name] if name.starts_with('@') => {
+        [name, ..] if name.starts_with('@') => {
             return Err("use @hourly, @daily, @weekly, @monthly, @yearly, or five fields".to_owned());
         }
         _ => {

@@ -15,6 +15,8 @@ const RESULTS_MAX: usize = 10;
 pub const SCHEDULE_BYTES_MAX: usize = 200;
 /// A tick that is further ahead of the leader's clock comes from a machine with a wrong clock.
 const AHEAD_MAX_US: u64 = 5 * 60 * 1_000_000;
+/// Ordinary clock skew can put a tick this far ahead of the leader's clock.
+const SKEW_MAX_US: u64 = 3 * 60 * 1_000_000;
 
 /// What a start says about its job. It is a line of the metadata before the [`Label`]: `palisade-job: ` and JSON.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,9 +100,30 @@ impl Schedule {
     }
 
     /// Moves the times of a wrong clock back. Otherwise the job could not be late until the cluster's clock has caught up.
-    fn not_ahead(self, now: WallTime) -> Self {
+    pub(crate) fn not_ahead(self, now: WallTime) -> Self {
         let due = WallTime(now.0.saturating_add(self.due.0.saturating_sub(self.tick.0)));
         if self.is_ahead(now) { Self { tick: now, due, ..self } } else { self }
+    }
+
+    /// Returns whether the tick is more than half an interval ahead. A nightly job on a machine whose clock is an hour ahead
+    /// has still done that night's work, so it isn't early.
+    pub(crate) fn is_early(&self, now: WallTime) -> bool {
+        let interval = self.due.0.saturating_sub(self.tick.0);
+        self.tick.0.saturating_sub(now.0) > SKEW_MAX_US.max(interval / 2)
+    }
+
+    /// Replaces `not_ahead` from cluster version 7 on, and returns `None` if the stored schedule `old` must stay. The due time of
+    /// `not_ahead` is an estimate that may not be in the schedule, so it could make a healthy job late, or hide a missing run.
+    pub(crate) fn without_clock_error(self, old: Option<&Self>, now: WallTime) -> Option<Self> {
+        if !self.is_ahead(now) || !self.is_early(now) {
+            return Some(self);
+        }
+        // Around the due time, this is the expected invocation. If the leader's clock is behind, every invocation looks early.
+        let margin_us = self.grace.0.saturating_mul(1_000).max(AHEAD_MAX_US);
+        let is_between_runs = |old: &Self| {
+            old.has_times_of(&self) && !old.is_early(now) && old.due.0.saturating_sub(now.0) > margin_us
+        };
+        if old.is_some_and(is_between_runs) { None } else { Some(self.not_ahead(now)) }
     }
 }
 
@@ -108,7 +131,7 @@ impl JobDetails {
     /// Takes over the options of a start. What it leaves out stays, because a backfill or a library may use the same lock.
     pub(crate) fn start(&mut self, options: JobOptions, now: WallTime) {
         self.options.keeps_keys |= options.keeps_keys;
-        let Some(new) = options.schedule.map(|new| new.not_ahead(now)) else { return };
+        let Some(new) = options.schedule else { return };
         self.missed.take_if(|missed| *missed == new.tick);
         let old = self.options.schedule.as_ref().filter(|old| old.has_times_of(&new) && !old.is_ahead(now));
         match old {

@@ -11,8 +11,6 @@ use crate::recurring::has_times_of_day;
 pub const GAPS_MAX: usize = 10;
 /// Number of early keys that a job remembers.
 pub const EARLY_KEYS_MAX: usize = 32;
-/// Ordinary clock skew can put a tick this far ahead of the leader's clock.
-const SKEW_MAX_US: u64 = 3 * 60 * 1_000_000;
 
 /// Consecutive scheduled times for which no invocation has acquired the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,15 +64,9 @@ impl JobTimeline {
         self.has_times_of_day |= has_times_of_day(new, now);
         let Some(added) = new.last().filter(|key| !old.contains(key)) else { return };
         self.early_keys.retain(|key| key != added);
-        if schedule.is_some_and(|schedule| is_early(schedule, now)) {
+        if schedule.is_some_and(|schedule| schedule.is_early(now)) {
             self.early_keys.push(added.clone());
             self.early_keys.drain(..self.early_keys.len().saturating_sub(EARLY_KEYS_MAX));
         }
     }
-}
-
-/// A nightly job on a machine whose clock is an hour ahead has still done that night's work, so it isn't early.
-fn is_early(schedule: &Schedule, now: WallTime) -> bool {
-    let interval = schedule.due.0.saturating_sub(schedule.tick.0);
-    schedule.tick.0.saturating_sub(now.0) > SKEW_MAX_US.max(interval / 2)
 }

@@ -63,6 +63,16 @@ def test_a_run_with_a_wrong_clock_suppresses_no_later_time(site):
     assert [site.invoke(FREQUENT) for _ in range(2)] == [("01:10", ""), SILENT]
 
 
+@pytest.mark.parametrize(
+    ("now", "clock", "due"),
+    [("2031-01-08 03:30", "2031-01-08 04:30", "2031-01-09"), ("2031-01-07 10:30", "2036-01-01 04:30", "2031-01-08")],
+)
+def test_a_wrong_clock_leaves_a_job_due_at_a_scheduled_time(site, now, clock, due):
+    site.at("2031-01-07 04:30").invoke(DAILY)
+    assert site.at(now).invoke(DAILY, FAKETIME=offset(clock))[0] == "04:30"
+    assert [site.at(f"{due} {time}").job()["late"] for time in ("04:35", "04:45")] == [False, True]
+
+
 @pytest.mark.parametrize("leader", ["2031-01-06 01:00", "2031-01-08 01:00"])
 def test_a_job_runs_once_although_the_leader_has_a_wrong_clock(site, leader):
     results = [site.at(leader).invoke(FREQUENT, FAKETIME=offset("2031-01-07 01:00")) for _ in range(2)]

@@ -36,6 +36,15 @@ def test_a_restored_job_keeps_its_keys_and_becomes_late(site, tmp_path):
         assert import_files(new) == 0
 
 
+def test_a_job_that_has_only_failed_is_listed_after_a_restore(site, tmp_path):
+    failed = site.launch("lock", "import", "--once", "1.csv", "--keep-keys", "false")
+    assert failed.wait(60) == 1
+    site.run("backup", tmp_path / "backup")
+    with Site() as new:
+        new.run("restore", "--yes", tmp_path / "backup")
+        assert [(job["lock"], job["keeps_keys"]) for job in new.call("list_jobs")["jobs"]] == [("import", True)]
+
+
 def test_restoring_an_older_backup_names_its_jobs(site, tmp_path):
     site.run("lock", "nightly", "--schedule", "@daily", "true")
     site.run("lock", "cursor", "--checkpoint", "-c", "echo 17 > $PALISADE_CHECKPOINT_FILE")

@@ -127,6 +127,7 @@ fn bad_schedules_say_what_is_wrong() {
         ("weekly", "'0 0 * * 1', which is Monday"),
         ("CRON_TZ=UTC Quarterly", "'0 0 1 1,4,7,10 *'"),
         ("@reboot", "@daily"),
+        ("@every 5m", "@daily"),
         ("61 4 * * *", "minute, hour"),
         ("0 22-2 * * *", "22-23,0-2"),
         ("*/0 4 * * *", "minute, hour"),

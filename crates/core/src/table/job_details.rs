@@ -90,7 +90,12 @@ impl LockTable {
                 timeline.start(old.as_ref(), new, now);
             }
         });
-        self.change_details(lock, |details| details.start(options, now));
+        let schedule = if self.has_job_timelines() {
+            options.schedule.and_then(|new| new.without_clock_error(old.as_ref(), now))
+        } else {
+            options.schedule.map(|new| new.not_ahead(now))
+        };
+        self.change_details(lock, |details| details.start(JobOptions { schedule, ..options }, now));
     }
 
     pub(super) fn change_details(&mut self, lock: &LockName, change: impl FnOnce(&mut JobDetails)) {

@@ -1,6 +1,7 @@
 //! Lists the jobs that must succeed once for each key, and their runs.
 
 use palisade_core::ids::{LockName, Slot, WallTime};
+use palisade_core::job_details::JobOptions;
 use palisade_core::job_timeline::Gap;
 use palisade_core::jobs::JobSummary;
 use palisade_core::rights::Rights;
@@ -68,7 +69,7 @@ fn is_known(table: &LockTable, job: &JobSummary<'_>) -> bool {
     job.last_run.is_some()
         || running(table, job.lock).is_some()
         || table.last_key(job.lock).is_some()
-        || table.job_details(job.lock).options.schedule.is_some()
+        || table.job_details(job.lock).options != JobOptions::default()
 }
 
 fn job(table: &LockTable, summary: &JobSummary<'_>, now: WallTime) -> v1::Job {

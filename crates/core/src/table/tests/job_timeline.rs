@@ -80,6 +80,30 @@ fn a_key_is_early_if_it_is_closer_to_another_scheduled_time() {
     assert_eq!(test.table.job_timeline(&lock("job")).early_keys, ["2027-2"]);
 }
 
+/// Returns the minute at which an hourly job is due. Each invocation is the leader's minute and the hour that the job's clock shows.
+fn due_minute(version: u8, invocations: &[(u64, u64)]) -> u64 {
+    let mut test = TestTable::new().in_version(version);
+    for (minute, hour) in invocations {
+        test.wall_offset = minute * HOUR / 60;
+        hourly(&mut test, *hour);
+    }
+    test.table.job_details(&lock("job")).options.schedule.expect("the job has a schedule").due.0 * 60 / HOUR
+}
+
+#[test]
+fn a_wrong_clock_invents_no_due_time_from_version_7_on() {
+    for (invocations, expected) in [
+        // The run for 02:00 comes 20 minutes early.
+        (&[(60, 1), (100, 2)], [160, 180]),
+        // A machine boots with a clock that is a year ahead.
+        (&[(60, 1), (80, 9_000)], [140, 120]),
+        // The leader's clock is a year behind.
+        (&[(60, 9_000), (118, 9_001)], [178, 178]),
+    ] {
+        assert_eq!([6, 7].map(|version| due_minute(version, invocations)), expected, "{invocations:?}");
+    }
+}
+
 #[test]
 fn an_overtaken_invocation_is_skipped_only_from_version_7_on() {
     for (version, expected) in [(6, Outcome::Failed), (7, Outcome::Skipped)] {

@@ -14,6 +14,7 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::Args;
+use palisade_server::Timing;
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::context::DevContext;
@@ -46,8 +47,12 @@ pub(crate) struct DevArgs {
 }
 
 pub(crate) async fn run(arguments: &DevArgs) -> Result<Exit, Failure> {
-    let options =
-        LocalOptions { data_dir: arguments.data_dir.as_deref(), is_insecure: arguments.insecure, id: None };
+    let options = LocalOptions {
+        data_dir: arguments.data_dir.as_deref(),
+        is_insecure: arguments.insecure,
+        id: None,
+        timing: Timing::default(),
+    };
     if !arguments.command.is_empty() {
         return private::run(&arguments.command, options).await;
     }

@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use palisade_client::Context;
 use palisade_core::ids::{ClusterId, ClusterName, NodeName};
 use palisade_host::Host;
-use palisade_server::{ClusterKey, InitialMember, KeySource, Node, ServerConfig, Storage};
+use palisade_server::{ClusterKey, InitialMember, KeySource, Node, ServerConfig, Storage, Timing};
 use tokio::time::sleep;
 
 use crate::commands::context::root_context;
@@ -23,6 +23,7 @@ pub(crate) struct LocalOptions<'a> {
     pub(crate) is_insecure: bool,
     /// With `None`, a new cluster gets a random ID.
     pub(crate) id: Option<ClusterId>,
+    pub(crate) timing: Timing,
 }
 
 /// Starts a cluster in this process, and waits until all nodes are ready. Returns them with a context that may do everything.
@@ -31,7 +32,7 @@ pub(crate) struct LocalOptions<'a> {
 pub(crate) async fn start_nodes(
     cluster: &str,
     addresses: &[(String, String)],
-    LocalOptions { data_dir, is_insecure, id }: LocalOptions<'_>,
+    LocalOptions { data_dir, is_insecure, id, timing }: LocalOptions<'_>,
 ) -> Result<(Vec<Node>, Context), Failure> {
     let cluster = ClusterName::new(cluster).context("invalid cluster name")?;
     let mut members = Vec::new();
@@ -51,6 +52,7 @@ pub(crate) async fn start_nodes(
         (config.key, config.insecure) = (Some(key.clone()), is_insecure);
         // Without TLS and access tokens, only the host name tells the developer's programs from a web page.
         config.refuses_public_names = is_insecure;
+        config.timing = timing;
         config.commit = env!("BUILD_COMMIT");
         if let Some(directory) = data_dir {
             config.storage = Storage::Disk { directory: directory.join(member.name.as_str()), engine: None };

@@ -41,7 +41,9 @@ mod timers;
 mod watchdog;
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use palisade_host::{Host, Moment};
@@ -99,6 +101,8 @@ pub(crate) struct Driver {
     /// By the number of the keepalive, which comes from `next_renewal`.
     renewals: BTreeMap<u64, Renewal>,
     next_renewal: u64,
+    /// A frame has woken several callers, whose next requests should share a frame.
+    expects_commands: bool,
     /// A keepalive is due.
     renew_wanted: bool,
     /// A keepalive is sent even if no session needs one, to find out whether the node responds.
@@ -172,6 +176,7 @@ impl Driver {
             standby: Standby::Off,
             renewals: BTreeMap::new(),
             next_renewal: 1,
+            expects_commands: false,
             renew_wanted: false,
             ping_wanted: false,
             leader_generation: None,
@@ -204,6 +209,9 @@ impl Driver {
         tokio::pin!(timer);
         while !self.has_ended() {
             let can_send = self.renew_wanted || self.queue.can_send();
+            if can_send && std::mem::take(&mut self.expects_commands) {
+                run_after_ready_tasks().await;
+            }
             let next = tokio::select! {
                 // The timer comes first, so that a busy stream can't delay the checks of leases.
                 biased;
@@ -344,6 +352,22 @@ impl Driver {
 fn random(host: &Host) -> f64 {
     // An f64 has a fraction of 53 bits.
     (host.entropy.number() >> 11) as f64 / (1u64 << 53) as f64
+}
+
+/// Moves this task to the back of its thread's run queue.
+///
+/// tokio's multi-threaded scheduler runs a woken task next. Without this call, the first caller that sends a command would
+/// therefore get a frame to itself while the others are still queued. `yield_now` helps less, because it also polls for I/O.
+async fn run_after_ready_tasks() {
+    let mut has_yielded = false;
+    poll_fn(|context| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }
 
 /// Waits until the stream accepts another frame. Without a stream, it waits forever.

@@ -28,6 +28,7 @@ impl Driver {
         }
         let now = Instant::now();
         self.last_received = now;
+        self.expects_commands |= frame.items.len() > 1;
         for item in frame.items {
             match item.item {
                 Some(v1::item::Item::Response(response)) => self.handle_response(response, now),

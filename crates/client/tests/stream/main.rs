@@ -2,6 +2,7 @@
 //! that the test advances, while timeouts of requests use real time. Read `fake.rs` first: it has the helpers of all tests.
 
 mod admin;
+mod batching;
 mod cases;
 mod checks;
 mod deadlines;

@@ -69,7 +69,7 @@ pub fn changed_slots(events: &[Event], table: &LockTable) -> Vec<SlotFloor> {
         let state = FloorState::of(table, lock, slot);
         SlotFloor { lock: lock.clone(), slot, state }
     };
-    let mut slots = Vec::new();
+    let mut slots = Vec::with_capacity(events.len());
     for event in events {
         let Event::Lock(event) = event else { continue };
         match event {

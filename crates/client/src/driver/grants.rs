@@ -10,7 +10,7 @@ use palisade_proto::v1;
 use super::Driver;
 use super::granted_parts::GrantedParts;
 use super::held::HeldPart;
-use super::record::{Acquisition, Caller, Stage};
+use super::record::{Caller, Stage};
 use super::request_queue::Op;
 use crate::error::AcquireError;
 use crate::wire;
@@ -18,25 +18,23 @@ use crate::wire;
 impl Driver {
     pub(super) fn handle_queued(&mut self, session: u64, number: u64) {
         let Some(record) = self.sessions.get_mut(&session) else { return };
-        let Some(Acquisition { spec, copies, stage }) = record.acquisitions.remove(&number) else { return };
+        let Some(mut acquisition) = record.acquisitions.remove(&number) else { return };
         // The client no longer has to ask the cluster to remember this request (`first_incomplete`). The cluster remembers a
         // queued request anyway, until its acquisition ends.
         record.complete(number);
-        let stage = match stage {
+        acquisition.stage = match acquisition.stage {
             Stage::Requested { caller, .. } => Stage::Waiting { caller },
             stage @ (Stage::Waiting { .. } | Stage::Holding(_)) => stage,
         };
-        record.acquisitions.insert(number, Acquisition { spec, copies, stage });
+        record.acquisitions.insert(number, acquisition);
     }
 
     pub(super) fn handle_granted(&mut self, session: u64, number: u64, grant: v1::Grant) {
         let Some(record) = self.sessions.get_mut(&session) else { return };
         // If the acquisition is missing, it is being cancelled, and the cancel releases the lock.
-        let Some(Acquisition { spec, copies, stage }) = record.acquisitions.remove(&number) else {
-            return;
-        };
+        let Some(mut acquisition) = record.acquisitions.remove(&number) else { return };
         record.complete(number);
-        let stage = match stage {
+        acquisition.stage = match acquisition.stage {
             Stage::Requested { caller, .. } | Stage::Waiting { caller } => match convert(&caller, grant) {
                 Some((granted, parts)) => {
                     // If the caller no longer waits, release the lock.
@@ -65,7 +63,7 @@ impl Driver {
                 Stage::Holding(parts)
             }
         };
-        record.acquisitions.insert(number, Acquisition { spec, copies, stage });
+        record.acquisitions.insert(number, acquisition);
         self.forget_if_ended(session, number);
     }
 
@@ -73,27 +71,26 @@ impl Driver {
     /// client repeats the request after a reconnect. The error then says how the hold ended.
     pub(super) fn handle_refused(&mut self, session: u64, number: u64, error: v1::Error) {
         let Some(record) = self.sessions.get_mut(&session) else { return };
-        let Some(Acquisition { spec, copies, stage }) = record.acquisitions.remove(&number) else {
-            return;
-        };
+        let Some(mut acquisition) = record.acquisitions.remove(&number) else { return };
         // Normally the cluster gives all copies of a repeated request the same result. But it doesn't remember some errors,
         // such as a reached limit. If the request was sent more than once, a delayed copy could then acquire the lock although
         // the caller got an error. The cancel prevents that.
-        if wire::is_forgotten(&error) && copies > 1 {
+        if wire::is_forgotten(&error) && acquisition.copies > 1 {
             record.cancelling.insert(number);
             self.queue.push(Op::Cancel { session, number });
         } else {
             record.complete(number);
         }
-        match stage {
+        match acquisition.stage {
             Stage::Requested { caller, .. } | Stage::Waiting { caller } => {
-                let _ = caller.reply.send(Err(wire::acquire_error(spec.requested_locks(), error)));
+                let _ =
+                    caller.reply.send(Err(wire::acquire_error(acquisition.spec.requested_locks(), error)));
             }
             Stage::Holding(mut parts) => {
                 parts.end_all(common::ended_from(error.ended).unwrap_or(EndReason::Forgotten));
                 // Keep the acquisition if a release is pending, because that has its own response.
-                let stage = Stage::Holding(parts);
-                record.acquisitions.insert(number, Acquisition { spec, copies, stage });
+                acquisition.stage = Stage::Holding(parts);
+                record.acquisitions.insert(number, acquisition);
                 self.forget_if_ended(session, number);
             }
         }

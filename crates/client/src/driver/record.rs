@@ -76,8 +76,8 @@ pub(super) struct SessionRecord {
     pub(super) bound: bool,
     /// Requests that wait until the session is bound.
     pub(super) held_back: Vec<Op>,
-    /// By request number.
-    pub(super) acquisitions: BTreeMap<u64, Acquisition>,
+    /// By request number. Without the boxes, each change of the map would move kilobytes.
+    pub(super) acquisitions: BTreeMap<u64, Box<Acquisition>>,
     /// The numbers of acquisitions whose cancel has no response yet.
     pub(super) cancelling: BTreeSet<u64>,
     next_number: u64,
@@ -119,7 +119,7 @@ impl SessionRecord {
         self.next_number += 1;
         self.incomplete.insert(number);
         let stage = Stage::Requested { caller, deadline };
-        self.acquisitions.insert(number, Acquisition { spec, copies: 0, stage });
+        self.acquisitions.insert(number, Box::new(Acquisition { spec, copies: 0, stage }));
         number
     }
 

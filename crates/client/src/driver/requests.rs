@@ -181,7 +181,7 @@ impl Driver {
             } else {
                 record.complete(number);
             }
-            cancelled.push(acquisition);
+            cancelled.push(*acquisition);
         }
         cancelled
     }

@@ -93,8 +93,9 @@ pub(super) fn quorum_age(raft: &Raft) -> Option<Duration> {
     if !metrics.state.is_leader() {
         return None;
     }
-    // A single voter is a majority, and sends no messages.
-    if metrics.membership_config.voter_ids().eq([metrics.id]) {
+    // A single voter is a majority, and sends no messages. This runs for each frame, so it avoids `voter_ids`, which allocates.
+    let mut voters = metrics.membership_config.membership().get_joint_config().iter().flatten();
+    if voters.all(|voter| *voter == metrics.id) {
         return Some(Duration::ZERO);
     }
     Some(metrics.last_quorum_acked.as_ref().map_or(Duration::MAX, |acked| acked.elapsed()))

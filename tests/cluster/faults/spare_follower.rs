@@ -2,15 +2,22 @@
 
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
+use palisade_client::Session;
 use palisade_testkit::live::{Live, assert_in_time, hold};
 
 const DELAY_MAX: Duration = Duration::from_millis(100);
+
+async fn acquire_and_release(session: &Session, lock: &str) {
+    hold(session, lock).await.release().await.unwrap();
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn grants_continue_when_the_fast_follower_stalls() {
     let live = Live::start(3).await;
     let session = live.client_of(live.leader().await).open_session().await.unwrap();
-    let cycle = async || hold(&session, "orders").await.release().await.unwrap();
+    // A follower gets batches only while several commands are pending.
+    let cycle = || join_all(["a", "b", "c", "d"].map(|lock| acquire_and_release(&session, lock)));
     let mut delays = Vec::new();
     // The follower that has just been stalled is behind, so the next one to stall is the fast one.
     for follower in live.followers().await.repeat(3) {

@@ -115,22 +115,46 @@ fn a_pause_shorter_than_the_lease_is_an_error() {
     assert!(output.stdout.is_empty());
 }
 
+/// A busy machine can stall any process. Only worker A is meant to lose its lock.
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn worker_b_keeps_its_lock_if_it_stalls_for_longer_than_the_ttl() {
+    let _turn = Turn::for_nodes(3);
+    let folder = tempfile::tempdir().unwrap();
+    let mut demo = tokio::process::Command::from(palisade());
+    demo.args(["demo", "--round", "unfenced", "--pause", "7s"]).env("TMPDIR", folder.path());
+    let demo = demo.stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+    let worker_b = eventually("worker B writes", async || {
+        let files = std::fs::read_dir(folder.path()).ok()?.next()?.ok()?.path();
+        std::fs::read_to_string(files.join("unfenced.txt")).ok()?.find("B1")?;
+        processes_in(&folder).into_iter().find(|(_, line)| line.contains("--name=worker-b"))
+    });
+    let (worker_b, _) = worker_b.await;
+    kill_process(worker_b, Signal::STOP).unwrap();
+    tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+    kill_process(worker_b, Signal::CONT).unwrap();
+    let output = soon("the demo ends", demo.wait_with_output()).await.unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
 /// Checks that the demo left neither files nor processes.
 fn assert_left_nothing(folder: &TempDir) {
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
     #[cfg(target_os = "linux")]
-    assert_eq!(processes_in(folder), Vec::<String>::new());
+    assert_eq!(processes_in(folder), []);
 }
 
-/// Returns the command lines of running processes that contain the directory.
+/// Returns the IDs and command lines of the running processes whose command line contains the directory.
 #[cfg(target_os = "linux")]
-fn processes_in(folder: &TempDir) -> Vec<String> {
+fn processes_in(folder: &TempDir) -> Vec<(Pid, String)> {
     let name = folder.path().to_str().unwrap();
     let processes = std::fs::read_dir("/proc").unwrap().filter_map(|entry| {
-        let line = std::fs::read(entry.ok()?.path().join("cmdline")).ok()?;
-        Some(String::from_utf8_lossy(&line).replace('\0', " "))
+        let entry = entry.ok()?;
+        let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
+        let line = std::fs::read(entry.path().join("cmdline")).ok()?;
+        Some((pid, String::from_utf8_lossy(&line).replace('\0', " ")))
     });
-    processes.filter(|line| line.contains(name)).collect()
+    processes.filter(|(_, line)| line.contains(name)).collect()
 }
 
 #[cfg(target_os = "linux")]

@@ -68,7 +68,7 @@ pub(crate) struct DemoArgs {
     /// Rounds to run
     #[arg(long, value_enum, default_value_t = Rounds::Both)]
     pub(crate) round: Rounds,
-    /// Lease TTL for the workers (2s to 60s)
+    /// Lease TTL for worker A, which is frozen (2s to 60s)
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "2s")]
     pub(crate) ttl: Duration,
     /// Freeze worker A for at least this long [default: twice the TTL]

@@ -27,6 +27,8 @@ use super::worker::{Order, Report};
 const STEP_PAUSE: Duration = Duration::from_millis(200);
 /// Maximum time for an order that doesn't wait for the lock.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Only worker A is meant to lose its lock. With A's short TTL, worker B could lose it too on a busy machine.
+const TTL_OF_B: Duration = Duration::from_secs(60);
 /// Interval between two requests for the state of the lock.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -38,6 +40,7 @@ pub(super) struct RoundSetup<'a> {
     /// The folder for the logs of the workers and the file that they write.
     pub(super) folder: &'a Path,
     pub(super) lock: LockName,
+    /// The TTL of worker A's lease.
     pub(super) ttl: Duration,
     /// Minimum time for which worker A stays frozen.
     pub(super) pause: Duration,
@@ -66,8 +69,9 @@ impl RoundSetup<'_> {
         if fencing == Fencing::Fenced {
             FileResource::create(&file)?;
         }
-        let mut a = self.start_worker(Actor::A, fencing, &file).await?;
+        // A starts last, so that its short lease doesn't have to outlast B's startup.
         let mut b = self.start_worker(Actor::B, fencing, &file).await?;
+        let mut a = self.start_worker(Actor::A, fencing, &file).await?;
         let mut round = RunningRound { setup: self, fencing, began: SystemClock.now(), events: Vec::new() };
 
         let token_a = round.write_and_freeze_a(&mut a).await?;
@@ -87,12 +91,13 @@ impl RoundSetup<'_> {
 
     async fn start_worker(&self, who: Actor, fencing: Fencing, file: &Path) -> anyhow::Result<Worker> {
         let name = format!("worker-{}", who.word().to_lowercase());
+        let ttl = if who == Actor::B { TTL_OF_B } else { self.ttl };
         let mut arguments = vec![
             "demo-worker".to_owned(),
             format!("--context={}", self.context.display()),
             format!("--name={name}"),
             format!("--lock={}", self.lock),
-            format!("--ttl-ms={}", self.ttl.as_millis()),
+            format!("--ttl-ms={}", ttl.as_millis()),
             format!("--file={}", file.display()),
         ];
         if fencing == Fencing::Fenced {

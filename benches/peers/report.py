@@ -18,11 +18,13 @@ import re
 import statistics
 from collections import defaultdict
 
+from rounds import Rounds
+
 PALISADE_BACKENDS = ["palisade", "palisade-stay", "palisade-unary"]
 # The rows of the table of clients: label, backend, the backend that it is compared with, its label, and the numbers of tasks.
 # The Rust client is in the table of the services.
 CLIENTS = [
-    ("Go", "go", "go-etcd", "etcd's Go client", [1, 64, 256]),
+    ("Go", "go", "go-etcd", "etcd's Go client", [64]),
     ("Python", "python", "python-etcd", "python-etcd3", [64]),
     ("Python", "python", "python-redis", "redis-py, single-node Redis", [64]),
     ("Java", "java", "java-zk", "Curator, ZooKeeper", [64]),
@@ -144,40 +146,6 @@ PEERS = {"etcd-lock": "etcd", "zk": "ZooKeeper", "redis-always": "Redis"}
 COLUMNS = {"floor": "floor (baseline)"}
 
 
-def number(value):
-    """Formats a number with about three significant digits."""
-    size = abs(value)
-    if 0 < size < 0.1:
-        return "0" if size < 1e-6 else f"{value:.4f}"
-    return f"{value:,.{0 if size >= 100 else 1 if size >= 10 else 2}f}" if size else "0"
-
-
-class Rounds:
-    """The values of one measure, one for each round. `void` is the number of rounds that have no value because they are void."""
-
-    def __init__(self, values, void):
-        self.values, self.void = values, void
-
-    def __bool__(self):
-        return bool(self.values or self.void)
-
-    def median(self):
-        return statistics.median(self.values) if self.values else math.nan
-
-    def median_text(self):
-        if not self.values:
-            return "void" if self.void else "–"
-        return number(self.median()) + (f" ({self.void} void)" if self.void else "")
-
-    def range(self, count=True):
-        """Returns `median (lowest–highest; rounds)`."""
-        if not self.values:
-            return self.median_text()
-        text = f"{number(self.median())} ({number(min(self.values))}–{number(max(self.values))}"
-        text += f"; {len(self.values)}" if count else ""
-        return text + (f", {self.void} void)" if self.void else ")")
-
-
 class Results:
     def __init__(self, lines):
         # The valid lines, first by (workload, tasks, backend) and then by round.
@@ -273,16 +241,29 @@ def targets(results):
             f"ratios are calculated within a round.{few}\n\n" + markdown(["Metric", "Target", "Measured", "Result"], rows))
 
 
+def grants(results: Results) -> str:
+    """Returns the table that shows grant throughput with shared clients beside that with one client per task."""
+    rows = []
+    for label, own, peer in [("Rust", "palisade", "etcd-lock"), ("Go", "go", "go-etcd")]:
+        for tasks in sorted({tasks for workload, tasks, backend in results.tried if (workload, backend) == ("w1", own)}):
+            row = [label, f"{tasks:,}"]
+            for measure in ("cycles", "fleet_cycles"):
+                row.append(results.of(measure, tasks, own).range(count=False))
+                row.append(results.ratio(measure, tasks, own, peer).range(count=False))
+            rows.append(row)
+    head = ["Client", "Tasks", "Shared connections: cycles/s", "vs. etcd", "One client per task: cycles/s", "vs. etcd"]
+    return markdown(head, rows) if rows else ""
+
+
 def clients(results):
     """Returns the table that compares each client library with the one that its users would pick instead."""
     rows = [[label, str(tasks), results.of("cycles", tasks, own).median_text(), called,
              results.ratio("cycles", tasks, own, peer).range(count=False), results.of("client_cpu", tasks, own).median_text(),
              results.of("cycle_cpu", tasks, own).median_text()]
             for label, own, peer, called, counts in CLIENTS for tasks in counts if results.of("cycles", tasks, own)]
-    for measure, label in [("fleet_cycles", "Go, one client per task"), ("unique_cycles", "Go, unique lock names")]:
-        rows += [[label, str(tasks), results.of(measure, tasks, "go").median_text(), "etcd's Go client",
-                  results.ratio(measure, tasks, "go", "go-etcd").range(count=False), "–", "–"]
-                 for tasks in (64, 256, 512) if results.of(measure, tasks, "go")]
+    rows += [["Go, unique lock names", str(tasks), results.of("unique_cycles", tasks, "go").median_text(), "etcd's Go client",
+              results.ratio("unique_cycles", tasks, "go", "go-etcd").range(count=False), "–", "–"]
+             for tasks in (64, 256, 512) if results.of("unique_cycles", tasks, "go")]
     head = ["Client", "Tasks", "Cycles/s", "Compared with", "Relative throughput", "Client CPU (ms)", "Server CPU (ms)"]
     return markdown(head, rows) if rows else ""
 
@@ -292,7 +273,7 @@ def commands(results: Results) -> str:
     ratio = results.ratio("cycles", 1, "command", "command-etcd")
     if not ratio.values:
         return ""
-    milliseconds = number(1000 / results.of("cycles", 1, "command").median())
+    milliseconds = Rounds([1000 / rate for rate in results.of("cycles", 1, "command").values], 0).median_text()
     return f"`palisade lock NAME -- true` takes {milliseconds} ms, and `etcdctl lock` takes {ratio.range(count=False)} times as long.\n"
 
 
@@ -308,13 +289,13 @@ def crowds(results: Results) -> str:
 
 
 def tables(results, published=False):
-    """Returns all tables. A published page has no targets, and names the machine only in its summary."""
+    """Returns all tables. A published page has no targets, and names the machine in a block of its own."""
     backends = sorted({backend for *_, backend in results.tried} - DRIVERS)
     ours, peers = [b for b in backends if b in PALISADE_BACKENDS], [b for b in backends if b not in PALISADE_BACKENDS]
     rows = [(measure, tasks) for measure, definition in MEASURES.items()
             for tasks in sorted({tasks for workload, tasks, _ in results.tried if workload == definition[0]})]
     columns = [COLUMNS.get(peer, peer) for peer in peers]
-    sections = [] if published else [describe_machine(results), targets(results), clients(results), commands(results), crowds(results)]
+    sections = [] if published else [part(results) for part in (describe_machine, targets, grants, clients, commands, crowds)]
     for own in ours:
         ratios = [(row, [results.ratio(*row, own, peer) for peer in peers]) for row in rows]
         ratios = [[title(*row), "higher" if MEASURES[row[0]][3] == "more" else "lower", *(cell.range() for cell in cells)]
@@ -352,15 +333,17 @@ def summary(results, picture):
         + markdown(["Metric", "Palisade", *(f"vs. {name}" for name in PEERS.values())], rows),
         picture and f"![{CHART_TITLE}]({picture})\n"]
     sections += [f"Palisade loses to {ahead} in these rows: {'; '.join(labels)}.\n" for ahead, labels in sorted(behind.items())]
-    return "\n".join(filter(None, [*sections, describe_machine(results)]))
+    return "\n".join(filter(None, sections))
 
 
 def overview(results, picture):
     """Returns the generated blocks of docs/performance.md by name. They are separate so that each can follow its own heading."""
     return {
+        "grants": grants(results),
         "summary": summary(results, picture),
         "clients": "\n".join(filter(None, [clients(results), commands(results)])),
         "failover": crowds(results),
+        "machine": describe_machine(results),
     }
 
 
@@ -421,7 +404,7 @@ def plot(results):
                            f'height="{bar}"/>\n<path class="spread" d="M{low_:.1f} {y + bar / 2}H{high:.1f}"/>')
                 ahead = value >= one
                 add_text("value", "start" if ahead else "end", max(high, one) + 4 if ahead else min(low_, one) - 4, low,
-                    number(rounds.median()))
+                    rounds.format(rounds.median()))
             else:
                 add_text("value", "start", one + 4, low, f"{PEERS[peer]}: void")
             y += step

@@ -1,7 +1,7 @@
 """Tests report.py, which explains the words *round*, *peer*, *void* and `floor`.
 
 Run the tests with `python3 -m unittest` in this folder, or with `just peers`.
-An expected text like `10.0 (10.0–12.0; 3, 1 void)` means: median (lowest–highest; valid rounds, void rounds).
+An expected text like `10 (10–12; 3, 1 void)` means: median (lowest–highest; valid rounds, void rounds).
 """
 import pathlib
 import tempfile
@@ -22,7 +22,7 @@ class Report(unittest.TestCase):
         pairs = [(100, 10), (50, 5), (60, 5)]
         lines = [line(name, rate, at) for at, pair in enumerate(pairs) for name, rate in zip(["palisade", "peer"], pair)]
         results = report.Results([*lines, line("palisade", 1000, 3)])
-        self.assertEqual(results.ratio("cycles", 64, "palisade", "peer").range(), "10.0 (10.0–12.0; 3, 1 void)")
+        self.assertEqual(results.ratio("cycles", 64, "palisade", "peer").range(), "10 (10–12; 3, 1 void)")
         self.assertFalse(results.ratio("cycles", 64, "palisade", "other"))
 
     def test_failed_measurements_are_void_and_listed(self):
@@ -31,7 +31,7 @@ class Report(unittest.TestCase):
             line("palisade", 10), line("palisade", 99, 2, errors=11), line("palisade", 99, 3, overlaps=1),
             line("palisade", 10, 4, errors=10),
             {"workload": "w1", "tasks": 64, "backend": "palisade", "round": 5, "failed": "no leader"}])
-        self.assertEqual(results.of("cycles", 64, "palisade").range(), "10.0 (10.0–10.0; 2, 3 void)")
+        self.assertEqual(results.of("cycles", 64, "palisade").range(), "10 (10–10; 2, 3 void)")
         self.assertIn("- palisade w1 at 64, round 5: no leader\n", report.tables(results))
         self.assertEqual(len(results.errors), 1)
 
@@ -39,7 +39,7 @@ class Report(unittest.TestCase):
         def row(own):
             text = report.targets(report.Results([line("palisade", own), line("etcd-lock", 10)]))
             return next(row for row in text.splitlines() if row.startswith("| palisade: W1 cycles, 64 tasks | at least 6 × etcd"))
-        self.assertTrue(row(100).endswith("| 10.0 (10.0–10.0; 1) | reached |"), row(100))
+        self.assertTrue(row(100).endswith("| 10 (10–10; 1) | reached |"), row(100))
         self.assertTrue(row(59).endswith("| **not reached** |"))
 
     def test_published_tables_have_no_targets(self):
@@ -52,7 +52,7 @@ class Report(unittest.TestCase):
         results = report.Results([line(*pair) for pair in rates.items()])
         text = report.summary(results, "peers.svg")
         self.assertIn("Palisade loses to Redis in these rows: cycles, 64 tasks.\n", text)
-        self.assertIn("| 100 /s | 10.0 (10.0–10.0) | – | 0.99 (0.99–0.99) |\n", text)
+        self.assertIn("| 100 /s | 10 (10–10) | – | 0.99 (0.99–0.99) |\n", text)
         # The scale goes from about 0.1 to about 10, so etcd's bar starts in the middle (at 1) and ends at 10.
         self.assertIn('<rect class="etcd-lock" x="550.0" y="84" width="241.8" height="10"/>', report.plot(results))
 
@@ -60,23 +60,40 @@ class Report(unittest.TestCase):
         results = report.Results([line("palisade", 100), line("etcd-lock", 10), line("floor", 200)])
         text = report.tables(results, published=True)
         self.assertIn("| ÷ etcd-lock | ÷ floor (baseline) |", text)
-        self.assertIn("| higher | 10.0 (10.0–10.0; 1) | 0.50 (0.50–0.50; 1) |", text)
+        self.assertIn("| higher | 10 (10–10; 1) | 0.50 (0.50–0.50; 1) |", text)
         self.assertNotIn("0.50", report.summary(results, None))
         self.assertNotIn("floor", report.plot(results))
 
     def test_each_client_is_compared_with_its_own_peer(self):
         results = report.Results([line("go", 90), line("go-etcd", 30), line("etcd-lock", 10)])
-        self.assertIn("| Go | 64 | 90.0 | etcd's Go client | 3.00 (3.00–3.00) |", report.clients(results))
+        self.assertIn("| Go | 64 | 90 | etcd's Go client | 3.0 (3.0–3.0) |", report.clients(results))
+
+    def test_one_client_per_task_is_beside_the_shared_client(self):
+        shared = [line("go", 90), line("go-etcd", 30)]
+        separate = [line("go", 40, workload="w1-fleet"), line("go-etcd", 20, workload="w1-fleet")]
+        text = report.overview(report.Results(shared + separate), None)["grants"]
+        self.assertIn("| Go | 64 | 90 (90–90) | 3.0 (3.0–3.0) | 40 (40–40) | 2.0 (2.0–2.0) |", text)
+
+    def test_digits_follow_the_spread_of_the_rounds(self):
+        for rates, expected in [
+            ([7_010, 7_315, 7_880], "7,300 (7,000–7,900)"),
+            ([5_120, 7_315, 8_870], "7,000 (5,000–9,000)"),
+            ([1.13, 1.37, 3.4], "1.4 (1.1–3)"),
+            ([0.0612, 0.0663, 0.0701], "0.066 (0.061–0.070)"),
+            ([9.91, 9.97, 10.2], "10 (9.9–10)"),
+        ]:
+            results = report.Results([line("palisade", rate, at) for at, rate in enumerate(rates)])
+            self.assertEqual(results.of("cycles", 64, "palisade").range(count=False), expected)
 
     def test_a_command_is_shown_as_a_time(self):
         results = report.Results([line("command", 50, tasks=1), line("command-etcd", 25, tasks=1)])
         text = report.overview(results, None)["clients"]
-        self.assertIn("takes 20.0 ms, and `etcdctl lock` takes 2.00 (2.00–2.00) times as long", text)
+        self.assertIn("takes 20 ms, and `etcdctl lock` takes 2.0 (2.0–2.0) times as long", text)
 
     def test_failovers_of_two_sizes_are_compared(self):
         times = {100: 0.2, 1000: 0.5}
         results = report.Results([line("palisade", 0, workload="w6", tasks=size, first_grant_s=times[size]) for size in times])
-        self.assertIn("takes 0.50 s, or 2.50 (2.50–2.50) times", report.overview(results, None)["failover"])
+        self.assertIn("takes 0.50 s, or 2.5 (2.5–2.5) times", report.overview(results, None)["failover"])
 
     def test_the_published_page_has_each_block(self):
         text = (pathlib.Path(__file__).resolve().parents[2] / "docs/performance.md").read_text(encoding="utf8")

@@ -57,7 +57,8 @@ def one_process_keeps_many_locks(test):
             watch(seconds / 4)
         watch(seconds / 4)
     assert 0 < max(connections) <= 10, f"the client had {max(connections)} connections"
-    assert test.state()["queue"] == queue
+    state = test.state()
+    assert state["queue"] == queue, f"the queue has changed, and {state['waiting']} of {waiters} requests are waiting"
     a.unlock(busy).result()
     assert len({call.token for call in waiting}) == 1
     call_for_each(b.unlock, held + waiting)

@@ -2,6 +2,7 @@
 
 use std::io::IsTerminal;
 
+use palisade_server::RAFT_API_LOG_TARGET;
 use tracing_subscriber::Layer;
 use tracing_subscriber::filter::{FilterExt, LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
@@ -27,6 +28,7 @@ pub(crate) fn start(cli: &Cli) {
     let program = level.max(if cli.globals.quiet { LevelFilter::ERROR } else { LevelFilter::WARN });
     let targets = Targets::new()
         .with_default(libraries)
+        .with_target(RAFT_API_LOG_TARGET, if cli.globals.verbose > 0 { level } else { LevelFilter::OFF })
         // This prefix matches all crates of the project: `palisade_client`, `palisade_server` and so on.
         .with_target("palisade", level)
         // These are the modules of this program. Their warnings appear even without `-v`, unless `--quiet` hides them.

@@ -62,3 +62,7 @@ pub use version::{TooOld, newest_version, program_version};
 
 /// Maximum size of an encoded command in bytes, including its version byte. The server rejects larger requests.
 pub use codec::log::COMMAND_BYTES_MAX;
+
+/// Prefix of the log targets of openraft's API. These modules log the errors that they return, including the expected ones while
+/// a node stops. This crate handles each returned error, so the messages are only useful for debugging.
+pub const RAFT_API_LOG_TARGET: &str = "openraft::raft::";

@@ -80,4 +80,4 @@ pub use storage::{NodeStorage, change_engine, read_stopped_node};
 pub use timing::Timing;
 pub use watches::WatchLimits;
 
-pub use palisade_raft::{EngineKind, OpenError};
+pub use palisade_raft::{EngineKind, OpenError, RAFT_API_LOG_TARGET};

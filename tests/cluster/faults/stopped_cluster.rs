@@ -1,8 +1,10 @@
-//! Stops all nodes with SIGTERM and starts them again. Sessions and locks are still there.
+//! Stops nodes with SIGTERM and starts them again. Sessions and locks are still there, and no node reports an error.
 
 use std::time::Duration;
 
 use palisade_testkit::live::{Live, WAIT_TIMEOUT, eventually, hold, holder};
+
+use super::load::Load;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sessions_and_locks_survive_a_restart_of_all_nodes() {
@@ -36,4 +38,20 @@ async fn sessions_and_locks_survive_a_restart_of_all_nodes() {
     let next = palisade_testkit::live::soon("the waiter is granted", waiting).await.unwrap().unwrap();
     assert!(next.token() > before);
     client.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_stops_under_load_logs_no_error() {
+    let mut live = Live::start(3).await;
+    let load = Load::start(&live, 16, 1).await;
+
+    for node in 0..3 {
+        assert_eq!(live.cluster.terminate(node, WAIT_TIMEOUT), Some(0), "node {node}");
+        let log = live.cluster.log(node);
+        assert!(!log.contains(" ERROR "), "node {node}:\n{log}");
+        live.cluster.start_node(node).unwrap();
+        live.ready().await;
+        load.wait_for_progress().await;
+    }
+    load.finish().await;
 }

@@ -224,7 +224,7 @@ public class HostIT {
 
         /** Unlike the system's resolver, the JVM's own reader of this file needs each spelling. */
         private static void publish(String address) throws IOException {
-            var line = new StringBuilder(address);
+            var line = new StringBuilder(address + " localhost");
             for (int second = 0; second < 64; second++) {
                 line.append(' ').append(HostNames.respell("localhost", second * 1_000L));
             }

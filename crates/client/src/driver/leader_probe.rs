@@ -41,7 +41,9 @@ const TIME_PER_NODE_MIN: Duration = Duration::from_secs(2);
 const TIME_PER_NODE_MAX: Duration = Duration::from_secs(8);
 /// Replaces the time for each node while the client's own node responds with `NO_QUORUM`. The other one may be cut off, too.
 const HURRIED_TIME_PER_NODE: Duration = Duration::from_millis(400);
-/// Only this many nodes are left in a hurry, so that an outage causes few handshakes. A minority has at most two voters.
+/// Only this many nodes are left that quickly, so that an outage causes few handshakes. A minority has at most two voters.
+/// Further nodes get [`TIME_PER_NODE_MIN`] without doubling, because a slow election can end while the client asks one that is
+/// cut off.
 const HURRIED_NODES_MAX: u32 = 3;
 /// The stream stays open for this time after the last missing response, so that frequent short delays don't open a connection
 /// each.
@@ -208,11 +210,13 @@ impl LeaderProbe {
 
     /// Called while the client's own node responds with `NO_QUORUM`. Leaves a node that has named no newer leader.
     fn hurry(&mut self, now: Instant) {
-        if !self.is_open() || self.hurried_nodes >= HURRIED_NODES_MAX {
+        if !self.is_open() {
             return;
         }
-        if now >= *self.hurry_at.get_or_insert(now + HURRIED_TIME_PER_NODE) {
-            self.hurried_nodes += 1;
+        let time =
+            if self.hurried_nodes < HURRIED_NODES_MAX { HURRIED_TIME_PER_NODE } else { TIME_PER_NODE_MIN };
+        if now >= *self.hurry_at.get_or_insert(now + time) {
+            self.hurried_nodes = self.hurried_nodes.saturating_add(1);
             self.close();
         }
     }
@@ -340,4 +344,33 @@ impl Driver {
 /// Returns false if the message says that the node knows no leader.
 pub(super) fn is_known(leader: &v1::Leader) -> bool {
     leader.is_self || !leader.client_address.is_empty()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns how long the client stays with the next node, if its own node responds with `NO_QUORUM` and no node names a leader.
+    fn time_with_next_node(probe: &mut LeaderProbe, now: &mut Instant) -> Duration {
+        let opened = *now;
+        probe.begin(opened, "other:1".to_owned(), Link::Paused(opened));
+        probe.stream = Some(OpenStream { outbound: mpsc::channel(1).0, window: 1 });
+        probe.next_node_at = opened + probe.time_per_node;
+        loop {
+            probe.should_begin("own:1", *now);
+            probe.hurry(*now);
+            if !probe.is_open() {
+                return *now - opened;
+            }
+            *now += Duration::from_millis(100);
+        }
+    }
+
+    /// Found by seed 795 of the simulation with distant voters, where an election had outlasted the first four nodes.
+    #[test]
+    fn a_client_of_an_isolated_leader_asks_another_node_at_least_every_two_seconds() {
+        let (mut probe, mut now) = (LeaderProbe::new(0.0), Instant::now());
+        let millis = [(); 7].map(|()| time_with_next_node(&mut probe, &mut now).as_millis());
+        assert_eq!(millis, [400, 400, 400, 2_000, 2_000, 2_000, 2_000]);
+    }
 }

@@ -18,6 +18,7 @@ use tonic::{Request, Status, Streaming};
 
 use crate::coordinator::Coordinator;
 use crate::forward::MESSAGE_BYTES_MAX;
+use crate::state::NodeState;
 use crate::stream::{Route, Router};
 
 /// Frames of clients that can wait to be sent to the leader.
@@ -32,14 +33,14 @@ const KEEPALIVE: Duration = Duration::from_secs(2);
 /// Relays frames to `leader`, and connects again after each failure. The caller drops this future when the leader changes.
 pub(crate) async fn follow(coordinator: &Arc<Coordinator>, router: &Arc<Router>, leader: NodeId) {
     loop {
-        let peer = coordinator.member(leader);
+        let peer = coordinator.state.member(leader);
         if !peer.peer_address.is_empty() {
             if let Err(why) = relay(coordinator, router, leader, peer).await {
                 tracing::debug!(%why, leader = leader.0, "the relay to the leader ended");
             }
             router.set(coordinator, Route::NoLeader, v1::Leader::default());
             // If the leader's process has ended, this starts an election immediately.
-            coordinator.replica.leader_lost(leader).await;
+            coordinator.state.replica.leader_lost(leader).await;
         }
         sleep(RETRY).await;
     }
@@ -51,7 +52,7 @@ async fn relay(
     leader: NodeId,
     peer: PeerNode,
 ) -> Result<(), Status> {
-    let replica = &coordinator.replica;
+    let replica = &coordinator.state.replica;
     let net = replica.net_to(Some(&peer.name));
     let channel = palisade_host::channel(net, &peer.peer_address, replica.stretch(KEEPALIVE))
         .map_err(|why| Status::internal(why.to_string()))?;
@@ -83,7 +84,7 @@ async fn relay(
     tokio::select! {
         biased;
         ended = deliver(router, answers) => ended,
-        () = is_cut_off(coordinator, leader, client) => Err(Status::unavailable("the leader doesn't respond")),
+        () = is_cut_off(&coordinator.state, leader, client) => Err(Status::unavailable("the leader doesn't respond")),
     }
 }
 
@@ -91,8 +92,8 @@ async fn relay(
 ///
 /// If only this link is cut, no election follows, and the connection would look intact for seconds. Meanwhile, the clients of this
 /// node would wait here instead of trying another one. The silence alone isn't enough, because a slow disk causes it, too.
-async fn is_cut_off(coordinator: &Coordinator, leader: NodeId, mut client: RelayClient<Channel>) {
-    let (replica, limit) = (&coordinator.replica, coordinator.config.timing.election_timeout());
+async fn is_cut_off(state: &NodeState, leader: NodeId, mut client: RelayClient<Channel>) {
+    let (replica, limit) = (&state.replica, state.config.timing.election_timeout());
     loop {
         let silence = replica.leader_silence().unwrap_or(Duration::MAX);
         if silence < limit {

@@ -27,6 +27,7 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::coordinator::{ClientStream, Coordinator};
 use crate::members;
 use crate::shares::{Buffered, Share};
+use crate::state::Serving;
 use crate::status;
 use crate::stream::{Deliver, FRAME_BYTES, LARGE_BYTES, Router, StreamKind, refuse_without_room};
 
@@ -54,11 +55,11 @@ impl relay_server::Relay for RelayService {
     type LinkStream = RelayAnswers;
 
     async fn link(&self, request: Request<Streaming<RelayFrame>>) -> Result<Response<RelayAnswers>, Status> {
-        self.coordinator.replica.admit(&request)?;
+        self.coordinator.state.replica.admit(&request)?;
         // A follower often learns of a new leader before that leader serves. Its request waits here, instead of failing and
         // being retried, so that the relay opens as early as possible.
-        let wait = self.coordinator.replica.stretch(SERVING_WAIT);
-        let Ok(serving) = tokio::time::timeout(wait, self.coordinator.starts_serving()).await else {
+        let wait = self.coordinator.state.replica.stretch(SERVING_WAIT);
+        let Ok(serving) = tokio::time::timeout(wait, self.coordinator.state.starts_serving()).await else {
             return Err(Status::unavailable("this node doesn't lead, or doesn't serve yet"));
         };
         let queue = Arc::new(RelayQueue::default());
@@ -68,26 +69,26 @@ impl relay_server::Relay for RelayService {
         let task = tokio::spawn(link.run(request.into_inner(), serving));
         let mut response = Response::new(RelayAnswers { queue, task });
         // A follower that has just joined needs the token base for its clients, but may not have it in its own table yet.
-        let token_base = self.coordinator.replica.read(|table| table.header().token_base.get());
+        let token_base = self.coordinator.state.replica.read(|table| table.header().token_base.get());
         response.metadata_mut().insert(palisade_proto::TOKEN_BASE_HEADER, token_base.into());
         Ok(response)
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
-        let node = self.coordinator.replica.admit(&request)?;
-        members::admit(&self.coordinator, node, request.get_ref()).await.map(Response::new)
+        let node = self.coordinator.state.replica.admit(&request)?;
+        members::admit(&self.coordinator.state, node, request.get_ref()).await.map(Response::new)
     }
 
     async fn node_status(
         &self,
         request: Request<NodeStatusRequest>,
     ) -> Result<Response<NodeStatusResponse>, Status> {
-        self.coordinator.replica.admit(&request)?;
-        Ok(Response::new(status::own(&self.coordinator, &self.router).await))
+        self.coordinator.state.replica.admit(&request)?;
+        Ok(Response::new(status::own(&self.coordinator.state, &self.router).await))
     }
 
     async fn echo(&self, request: Request<Padding>) -> Result<Response<Padding>, Status> {
-        self.coordinator.replica.admit(&request)?;
+        self.coordinator.state.replica.admit(&request)?;
         Ok(Response::new(request.into_inner()))
     }
 }
@@ -100,11 +101,11 @@ struct Link {
 }
 
 impl Link {
-    async fn run(mut self, mut frames: Streaming<RelayFrame>, serving: crate::coordinator::Serving) {
+    async fn run(mut self, mut frames: Streaming<RelayFrame>, serving: Serving) {
         loop {
             let frame = tokio::select! {
                 frame = frames.next() => frame,
-                () = self.coordinator.stopped_serving(serving) => None,
+                () = self.coordinator.state.stopped_serving(serving) => None,
             };
             match frame {
                 Some(Ok(frame)) => self.handle(frame).await,
@@ -114,7 +115,7 @@ impl Link {
     }
 
     async fn handle(&mut self, mut frame: RelayFrame) {
-        let received = self.coordinator.host.clock.now();
+        let received = self.coordinator.state.host.clock.now();
         match frame.what.take() {
             Some(What::Client(client)) => {
                 let Some(client_stream) = self.client_stream(&frame) else { return };
@@ -138,11 +139,11 @@ impl Link {
         }
         let principal = Principal::new(&frame.principal).ok()?;
         // `anonymous` has all rights. So a leader that checks access tokens must not accept it from a follower.
-        if principal.as_str() == Principal::ANONYMOUS && !self.coordinator.config.insecure {
+        if principal.as_str() == Principal::ANONYMOUS && !self.coordinator.state.config.insecure {
             return None;
         }
         let caller = Caller { principal, generation, address: frame.address.parse().ok() };
-        let (shares, queue) = (&self.coordinator.shares, self.queue.clone());
+        let (shares, queue) = (&self.coordinator.state.shares, self.queue.clone());
         let share = shares.of(Some(&caller.principal));
         let kind = if unary { StreamKind::Unary } else { StreamKind::Client };
         let to = RelayedStream { stream, kind, queue, share, has_overflowed: AtomicBool::new(false) };

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use crate::coordinator::Coordinator;
 use crate::follow;
 use crate::leadership_checks::NotConfirmed;
+use crate::state::NodeState;
 use crate::stream::{Route, Router};
 use crate::upgrade;
 
@@ -28,7 +29,7 @@ const RETRY_MAX: Duration = Duration::from_millis(50);
 
 /// Acts as the leader or as a follower, and starts over whenever the leadership changes. Runs until this node stops.
 pub(crate) async fn run(coordinator: Arc<Coordinator>, router: Arc<Router>) {
-    let mut changes = coordinator.replica.leadership();
+    let mut changes = coordinator.state.replica.leadership();
     let mut counted_term = None;
     loop {
         let leadership = *changes.borrow_and_update();
@@ -37,7 +38,7 @@ pub(crate) async fn run(coordinator: Arc<Coordinator>, router: Arc<Router>) {
         if leadership.leader.is_some() {
             let before = counted_term.replace(leadership.term);
             if before.is_some_and(|term| term != leadership.term) {
-                coordinator.metrics.leader_changes.inc();
+                coordinator.state.metrics.leader_changes.inc();
             }
         }
         let run_role = async {
@@ -76,7 +77,7 @@ async fn changed(changes: &mut watch::Receiver<Leadership>, from: Leadership) ->
 
 /// Begins to lead: bootstraps a new cluster, applies everything that earlier leaders committed, and then serves.
 async fn lead(coordinator: &Arc<Coordinator>, router: &Arc<Router>, term: Term) {
-    let replica = &coordinator.replica;
+    let replica = &coordinator.state.replica;
     // In a new cluster, `Replica::bootstrap` has only set the Raft members. The first leader must also propose `Bootstrap`, which
     // sets the cluster ID and the token base. The base comes from the latest wall clock among the initial members.
     if replica.read(|table| table.header().identity.is_none()) {
@@ -86,22 +87,22 @@ async fn lead(coordinator: &Arc<Coordinator>, router: &Arc<Router>, term: Term) 
         // The base is that time, rounded up to the next 0.1 s. Wait for the difference. Otherwise a cluster that is bootstrapped
         // again right away could get the same base, and issue the same tokens.
         tokio::time::sleep(Duration::from_micros(base.get().saturating_sub(latest.0))).await;
-        let version = upgrade::initial_version(coordinator, router).await;
+        let version = upgrade::initial_version(&coordinator.state, router).await;
         propose_until_committed(replica, || {
-            Command::Bootstrap(bootstrap_command(coordinator, base, version))
+            Command::Bootstrap(bootstrap_command(&coordinator.state, base, version))
         })
         .await;
     }
-    let ready = LeaderReady { term, node: coordinator.node, nonce: coordinator.nonce };
+    let ready = LeaderReady { term, node: coordinator.state.node, nonce: coordinator.state.nonce };
     propose_until_committed(replica, || Command::LeaderReady(ready.clone())).await;
     if !coordinator.serve(term) {
         // Another leader has taken over since.
         return;
     }
-    tracing::info!(node = %coordinator.config.name, term = term.0, "leads and serves");
-    let PeerNode { name, client_address, .. } = coordinator.member(coordinator.node);
+    tracing::info!(node = %coordinator.state.config.name, term = term.0, "leads and serves");
+    let PeerNode { name, client_address, .. } = coordinator.state.member(coordinator.state.node);
     let leader = v1::Leader {
-        node: coordinator.node.0,
+        node: coordinator.state.node.0,
         name,
         client_address,
         is_self: true,
@@ -127,21 +128,21 @@ async fn propose_until_committed(replica: &Replica, command: impl Fn() -> Comman
 }
 
 /// Returns the command that creates the cluster.
-fn bootstrap_command(coordinator: &Coordinator, token_base: TokenBase, version: ClusterVersion) -> Bootstrap {
+fn bootstrap_command(state: &NodeState, token_base: TokenBase, version: ClusterVersion) -> Bootstrap {
     let (mut cluster, mut incarnation) = ([0; 16], [0; 16]);
-    coordinator.host.entropy.fill(&mut cluster);
-    coordinator.host.entropy.fill(&mut incarnation);
-    let members = coordinator.replica.members().into_iter().filter_map(|(node, peer, _)| {
+    state.host.entropy.fill(&mut cluster);
+    state.host.entropy.fill(&mut incarnation);
+    let members = state.replica.members().into_iter().filter_map(|(node, peer, _)| {
         let name = NodeName::new(&peer.name).ok()?;
         Some(Member { node, name })
     });
     Bootstrap {
         // Use the cluster ID of the key, if there is one. A cluster that is created again with the same key then keeps its ID, so
         // resources still recognize it.
-        cluster: coordinator.keyring.key().map_or(ClusterId(cluster), |key| key.cluster_id()),
-        name: coordinator.config.cluster.clone(),
+        cluster: state.keyring.key().map_or(ClusterId(cluster), |key| key.cluster_id()),
+        name: state.config.cluster.clone(),
         incarnation: Incarnation(incarnation),
-        limits: coordinator.config.limits.clone(),
+        limits: state.config.limits.clone(),
         token_base,
         version,
         members: members.collect(),
@@ -153,7 +154,7 @@ fn bootstrap_command(coordinator: &Coordinator, token_base: TokenBase, version: 
 pub(crate) async fn run_checks(coordinator: Arc<Coordinator>) {
     loop {
         let waiting = coordinator.leadership_checks.requests().await;
-        let result = check(&coordinator).await;
+        let result = check(&coordinator.state).await;
         for callback in waiting {
             callback(result);
         }
@@ -162,12 +163,12 @@ pub(crate) async fn run_checks(coordinator: Arc<Coordinator>) {
 
 /// Asks a majority whether this node still leads, and returns the read index. Tries a second time after a timeout, because
 /// followers whose disks stall for a moment look like a lost quorum.
-async fn check(coordinator: &Coordinator) -> Result<LogIndex, NotConfirmed> {
+async fn check(state: &NodeState) -> Result<LogIndex, NotConfirmed> {
     for _ in 0..2 {
         let began = Instant::now();
-        match coordinator.replica.confirm_leadership(coordinator.config.timing.election_timeout()).await {
+        match state.replica.confirm_leadership(state.config.timing.election_timeout()).await {
             Ok(index) => {
-                coordinator.metrics.leadership_check.observe(began.elapsed().as_secs_f64());
+                state.metrics.leadership_check.observe(began.elapsed().as_secs_f64());
                 return Ok(index);
             }
             Err(ConfirmError::NoQuorum) => {}

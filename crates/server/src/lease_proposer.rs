@@ -25,20 +25,20 @@ pub(crate) async fn run(coordinator: Arc<Coordinator>) {
     let mut meter = PauseMeter::default();
     let mut skipped_last = false;
     loop {
-        let serving = coordinator.serving().is_some();
+        let serving = coordinator.state.serving().is_some();
         let interval = if serving { CHECK_INTERVAL } else { IDLE_INTERVAL };
         tokio::select! {
             () = tokio::time::sleep(interval) => {}
-            _ = coordinator.starts_serving(), if !serving => {}
+            _ = coordinator.state.starts_serving(), if !serving => {}
         }
-        let now = coordinator.host.clock.now();
+        let now = coordinator.state.host.clock.now();
         let late = meter.tick(now, interval);
         coordinator.watch_quorum();
-        coordinator.leader.rejections.end_storms(now, &coordinator.metrics);
+        coordinator.leader.rejections.end_storms(now, &coordinator.state.metrics);
         if late >= PAUSE_MIN {
             let extension = coordinator.leader.clock.lock().paused(now, late);
-            coordinator.metrics.leader_paused(late, extension);
-            if coordinator.serving().is_some() {
+            coordinator.state.metrics.leader_paused(late, extension);
+            if coordinator.state.serving().is_some() {
                 tracing::warn!(?late, ?extension, "this node was paused, so it extended all leases");
             }
             // Skip this check, so that other tasks can first read the keepalives that arrived during the pause. But never skip
@@ -55,10 +55,10 @@ pub(crate) async fn run(coordinator: Arc<Coordinator>) {
 }
 
 async fn propose_due(coordinator: &Arc<Coordinator>) {
-    if coordinator.serving().is_none() || !coordinator.has_quorum() {
+    if coordinator.state.serving().is_none() || !coordinator.state.has_quorum() {
         return;
     }
-    let now = coordinator.host.clock.now();
+    let now = coordinator.state.host.clock.now();
     let due = coordinator.leader.clock.lock().due(now);
     if due.is_empty() {
         return;
@@ -67,14 +67,14 @@ async fn propose_due(coordinator: &Arc<Coordinator>) {
     // `submit` waits while too many proposals are pending, which lasts forever if the quorum is lost. This task must keep running
     // then, because it is the one that detects the loss (`watch_quorum`). So give up after a short time. The lease clock returns
     // the dropped commands again later.
-    let _ = tokio::time::timeout(CHECK_INTERVAL, coordinator.replica.submit(proposals.collect())).await;
+    let _ = tokio::time::timeout(CHECK_INTERVAL, coordinator.state.replica.submit(proposals.collect())).await;
 }
 
 fn proposal(coordinator: &Arc<Coordinator>, command: Command) -> Proposal {
     let coordinator = coordinator.clone();
     let proposed = command.clone();
     let sink = Sink::new(move |outcome| {
-        let now = coordinator.host.clock.now();
+        let now = coordinator.state.host.clock.now();
         let mut clock = coordinator.leader.clock.lock();
         match outcome {
             Outcome::Committed(_) => clock.committed(now, &proposed),

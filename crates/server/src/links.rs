@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
-use crate::coordinator::Coordinator;
+use crate::state::NodeState;
 use crate::vitals::Links;
 
 /// More than a jumbo frame.
@@ -76,38 +76,34 @@ impl Link {
 }
 
 /// Returns no node unless this one votes.
-fn other_voters(coordinator: &Coordinator) -> BTreeMap<NodeId, PeerNode> {
-    let mut members = coordinator.replica.membership();
-    let votes = members.voters.remove(&coordinator.node);
+fn other_voters(state: &NodeState) -> BTreeMap<NodeId, PeerNode> {
+    let mut members = state.replica.membership();
+    let votes = members.voters.remove(&state.node);
     members.nodes.into_iter().filter(|(id, _)| votes && members.voters.contains(id)).collect()
 }
 
 /// Returns the time in which the nearest majority responds to this voter. It is zero if that isn't known.
-pub(crate) fn majority_round_trip(coordinator: &Coordinator) -> Duration {
-    let others_needed = coordinator.replica.membership().voters.len() / 2;
-    let links = coordinator.vitals.links.lock();
+pub(crate) fn majority_round_trip(state: &NodeState) -> Duration {
+    let others_needed = state.replica.membership().voters.len() / 2;
+    let links = state.vitals.links.lock();
     others_needed.checked_sub(1).and_then(|last| links.round_trips.get(last).copied()).unwrap_or_default()
 }
 
 /// Returns a result for each link. `run` needs seconds to give up on the link to a new voter, which may never have worked, and to
 /// measure a slow one. So this function tests such links itself.
-pub(crate) async fn current(coordinator: &Coordinator) -> Links {
-    let mut links = coordinator.vitals.links.lock().clone();
-    let voters = other_voters(coordinator);
+pub(crate) async fn current(state: &NodeState) -> Links {
+    let mut links = state.vitals.links.lock().clone();
+    let voters = other_voters(state);
     let is_untested = |id: &NodeId| !links.proven.contains(&id.0) && !links.unreached.contains(&id.0);
     let tests = voters.iter().filter(|(id, _)| is_untested(id)).map(async |(id, peer)| {
         let link = Link::new(peer.clone());
-        let test = timeout(FIRST_RESPONSE_WAIT, echo(coordinator, *id, &link, PADDING_BYTES));
+        let test = timeout(FIRST_RESPONSE_WAIT, echo(state, *id, &link, PADDING_BYTES));
         (id.0, matches!(test.await, Ok(Some(_))))
     });
     let estimates = links.unmeasured.iter().map(async |id| {
         let (peer, channel) = (voters.get(&NodeId(*id))?, links.channels.get(id)?);
-        estimate(
-            coordinator,
-            NodeId(*id),
-            &Link { channel: Some(channel.clone()), ..Link::new(peer.clone()) },
-        )
-        .await
+        estimate(state, NodeId(*id), &Link { channel: Some(channel.clone()), ..Link::new(peer.clone()) })
+            .await
     });
     let (results, estimates) = join(join_all(tests), join_all(estimates)).await;
     for (id, has_passed) in results {
@@ -119,15 +115,15 @@ pub(crate) async fn current(coordinator: &Coordinator) -> Links {
 }
 
 /// Returns the round trip of a connection within `FIRST_RESPONSE_WAIT`. A slow test is repeated, because a node may have paused.
-async fn estimate(coordinator: &Coordinator, id: NodeId, link: &Link) -> Option<Duration> {
+async fn estimate(state: &NodeState, id: NodeId, link: &Link) -> Option<Duration> {
     let deadline = Instant::now() + FIRST_RESPONSE_WAIT;
     let mut shortest = FIRST_RESPONSE_WAIT;
     for _ in 0..TIMES_KEPT {
         let sent = Instant::now();
-        let Ok(response) = timeout_at(deadline, echo(coordinator, id, link, 0)).await else { break };
+        let Ok(response) = timeout_at(deadline, echo(state, id, link, 0)).await else { break };
         response?;
         shortest = shortest.min(sent.elapsed());
-        if shortest < coordinator.config.timing.election_min / 2 {
+        if shortest < state.config.timing.election_min / 2 {
             break;
         }
     }
@@ -135,33 +131,33 @@ async fn estimate(coordinator: &Coordinator, id: NodeId, link: &Link) -> Option<
 }
 
 /// Runs forever, and keeps `Vitals::links` up to date.
-pub(crate) async fn run(coordinator: Arc<Coordinator>) {
+pub(crate) async fn run(state: Arc<NodeState>) {
     let mut links: BTreeMap<NodeId, Link> = BTreeMap::new();
-    let limit = coordinator.config.timing.election_min;
+    let limit = state.config.timing.election_min;
     loop {
         sleep(if links.values().any(|link| link.is_uncertain(limit)) { RETRY } else { TEST_EVERY }).await;
-        let voters = other_voters(&coordinator);
+        let voters = other_voters(&state);
         links.retain(|id, link| voters.get(id) == Some(&link.peer));
         for (id, peer) in voters {
             links.entry(id).or_insert(Link::new(peer));
         }
         join_all(links.iter_mut().map(async |(id, link)| {
-            let (channel, took) = test(&coordinator, *id, link).await;
+            let (channel, took) = test(&state, *id, link).await;
             link.record(channel, took);
         }))
         .await;
-        *coordinator.vitals.links.lock() = summarize(&links, limit);
+        *state.vitals.links.lock() = summarize(&links, limit);
     }
 }
 
 /// Runs forever, and keeps Raft's connections open on the links that work, so that a failover waits for no handshake.
 ///
 /// It leaves out the other links. There, an attempt would take seconds to fail, and votes would wait behind it.
-pub(crate) async fn keep_connected(coordinator: Arc<Coordinator>) {
+pub(crate) async fn keep_connected(state: Arc<NodeState>) {
     loop {
         sleep(CONNECT_EVERY).await;
-        let reached = coordinator.vitals.links.lock().reached.clone();
-        join_all(reached.into_iter().map(|id| coordinator.replica.connect_to(NodeId(id)))).await;
+        let reached = state.vitals.links.lock().reached.clone();
+        join_all(reached.into_iter().map(|id| state.replica.connect_to(NodeId(id)))).await;
     }
 }
 
@@ -185,25 +181,25 @@ fn summarize(links: &BTreeMap<NodeId, Link>, limit: Duration) -> Links {
 /// Returns the connection if the test has passed, and the round trip if the link had a connection already.
 ///
 /// The round trip is that of an empty message. With little bandwidth, the padding would make near nodes seem distant.
-async fn test(coordinator: &Coordinator, id: NodeId, link: &Link) -> (Option<Channel>, Duration) {
+async fn test(state: &NodeState, id: NodeId, link: &Link) -> (Option<Channel>, Duration) {
     let sent = Instant::now();
-    if link.channel.is_some() && echo(coordinator, id, link, 0).await.is_none() {
+    if link.channel.is_some() && echo(state, id, link, 0).await.is_none() {
         return (None, Duration::ZERO);
     }
     let round_trip = sent.elapsed();
-    (echo(coordinator, id, link, PADDING_BYTES).await, round_trip)
+    (echo(state, id, link, PADDING_BYTES).await, round_trip)
 }
 
 /// Returns the connection if the peer has responded.
-async fn echo(coordinator: &Coordinator, id: NodeId, link: &Link, bytes: usize) -> Option<Channel> {
+async fn echo(state: &NodeState, id: NodeId, link: &Link, bytes: usize) -> Option<Channel> {
     let connect = || {
-        let net = coordinator.replica.net_to(Some(&link.peer.name));
+        let net = state.replica.net_to(Some(&link.peer.name));
         palisade_host::channel(net, &link.peer.peer_address, KEEPALIVE).ok()
     };
     let channel = link.channel.clone().or_else(connect)?;
     let mut request = Request::new(Padding { bytes: vec![0; bytes].into() });
-    coordinator.replica.credentials().stamp(request.metadata_mut(), id);
-    let wait = coordinator.replica.stretch(if link.channel.is_some() { RESPONSE_WAIT } else { CONNECT_WAIT });
+    state.replica.credentials().stamp(request.metadata_mut(), id);
+    let wait = state.replica.stretch(if link.channel.is_some() { RESPONSE_WAIT } else { CONNECT_WAIT });
     match timeout(wait, RelayClient::new(channel.clone()).echo(request)).await.ok()? {
         // Earlier releases don't have the call.
         Err(status) if status.code() != Code::Unimplemented => None,

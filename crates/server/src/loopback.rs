@@ -12,27 +12,27 @@ use futures_util::future::join_all;
 use palisade_host::names::resolve;
 use tokio::time::sleep;
 
-use crate::coordinator::Coordinator;
 use crate::health::LISTEN_BEYOND_LOOPBACK;
+use crate::state::NodeState;
 
 /// The pause after a failed lookup. In a first installation, the other machines may not have their DNS records yet.
 const RETRY: Duration = Duration::from_secs(10);
 
 /// Sets `Vitals::loopback` and logs a warning if a member's address isn't on loopback. `bound` is the peer port's loopback address.
-pub(crate) async fn run(coordinator: Arc<Coordinator>, bound: SocketAddr) {
-    let Some(remote) = find_remote(&peer_addresses(&coordinator)).await else { return };
+pub(crate) async fn run(state: Arc<NodeState>, bound: SocketAddr) {
+    let Some(remote) = find_remote(&peer_addresses(&state)).await else { return };
     let text = format!(
         "{} listens for peers only on the loopback address {bound}, but its cluster includes {remote}.",
-        coordinator.config.name
+        state.config.name
     );
     tracing::warn!("{text} {LISTEN_BEYOND_LOOPBACK}");
-    *coordinator.vitals.loopback.lock() = Some(text);
+    *state.vitals.loopback.lock() = Some(text);
 }
 
-fn peer_addresses(coordinator: &Coordinator) -> BTreeSet<String> {
-    let listed = coordinator.config.members.iter().map(|member| member.peer_address.clone());
-    let stored = coordinator.replica.membership().nodes.into_values().map(|node| node.peer_address);
-    listed.chain(stored).chain(coordinator.config.join.iter().cloned()).collect()
+fn peer_addresses(state: &NodeState) -> BTreeSet<String> {
+    let listed = state.config.members.iter().map(|member| member.peer_address.clone());
+    let stored = state.replica.membership().nodes.into_values().map(|node| node.peer_address);
+    listed.chain(stored).chain(state.config.join.iter().cloned()).collect()
 }
 
 /// Returns an address that resolves beyond loopback, or `None` once all are known not to.

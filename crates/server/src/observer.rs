@@ -69,8 +69,8 @@ impl Observer for ApplyObserver {
         self.watches.applied(at, command, applied, table);
         self.state_check.applied(table);
         let Some(coordinator) = self.coordinator.get() else { return };
-        coordinator.leader.clock.lock().applied(coordinator.host.clock.now(), at, applied, table);
-        coordinator.metrics.groups.applied(&applied.events);
+        coordinator.leader.clock.lock().applied(coordinator.state.host.clock.now(), at, applied, table);
+        coordinator.state.metrics.groups.applied(&applied.events);
         coordinator.news.applied(at.index, &applied.events);
         if applied.events.contains(&Event::Cluster(ClusterEvent::AccessChanged)) {
             coordinator
@@ -78,12 +78,12 @@ impl Observer for ApplyObserver {
                 .last_seen
                 .lock()
                 .retain(|principal, _| table.accounts().contains_key(principal));
-            coordinator.access_changes.send_replace(());
+            coordinator.state.access_changes.send_replace(());
         }
-        if !coordinator.leads(table) {
+        if !coordinator.state.leads(table) {
             return;
         }
-        coordinator.metrics.applied(command, applied);
+        coordinator.state.metrics.applied(command, applied);
         let index = table.header().token_base.at(at.index);
         for event in &applied.events {
             // Remove the process health of each ended session, and count the sessions that expired with a lock. `forget`
@@ -93,9 +93,9 @@ impl Observer for ApplyObserver {
                 && *ended == EndReason::Expired
                 && ends_a_hold(&applied.events, *session)
             {
-                coordinator.metrics.session_expirations_with_locks.inc();
+                coordinator.state.metrics.session_expirations_with_locks.inc();
             }
-            coordinator.metrics.count_repeated_run(event, table);
+            coordinator.state.metrics.count_repeated_run(event, table);
             notify_client(coordinator, event, index, table);
         }
     }
@@ -108,11 +108,15 @@ impl Observer for ApplyObserver {
         // Only a follower receives snapshots, so there are no clients to notify. Without a coordinator, the replica is
         // starting from its own snapshot, which doesn't count as installed.
         if let Some(coordinator) = self.coordinator.get() {
-            coordinator.metrics.snapshots_installed.inc();
-            coordinator.metrics.groups.forget();
-            coordinator.access_changes.send_replace(());
+            coordinator.state.metrics.snapshots_installed.inc();
+            coordinator.state.metrics.groups.forget();
+            coordinator.state.access_changes.send_replace(());
             coordinator.news.installed(table.header().applied);
-            coordinator.leader.clock.lock().installed(coordinator.host.clock.now(), table.header().applied);
+            coordinator
+                .leader
+                .clock
+                .lock()
+                .installed(coordinator.state.host.clock.now(), table.header().applied);
         }
         tracing::info!(index = table.header().applied.0, "replaced the lock table by a snapshot");
     }

@@ -15,7 +15,7 @@ use palisade_core::command::{AccessChange, ChangeAccess, Command};
 use palisade_core::ids::Principal;
 use palisade_host::Moment;
 
-use crate::coordinator::Coordinator;
+use crate::state::NodeState;
 
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 
@@ -23,33 +23,33 @@ const CHECK_EVERY: Duration = Duration::from_millis(250);
 type Deadlines = BTreeMap<(Principal, u64), Moment>;
 
 /// Tracks all overlaps and, while this node is the leader, proposes to end those whose time is up. Never returns.
-pub(crate) async fn run(coordinator: Arc<Coordinator>) {
-    let mut changes = coordinator.access_changes.subscribe();
-    while !coordinator.has_caught_up.load(Ordering::Relaxed) {
+pub(crate) async fn run(state: Arc<NodeState>) {
+    let mut changes = state.access_changes.subscribe();
+    while !state.has_caught_up.load(Ordering::Relaxed) {
         tokio::time::sleep(CHECK_EVERY).await;
     }
-    let mut ends = deadlines(&coordinator, None);
+    let mut ends = deadlines(&state, None);
     loop {
         tokio::select! {
             biased;
-            _ = changes.changed() => ends = deadlines(&coordinator, Some(&ends)),
+            _ = changes.changed() => ends = deadlines(&state, Some(&ends)),
             () = tokio::time::sleep(CHECK_EVERY), if !ends.is_empty() => {}
         }
-        let now = coordinator.host.clock.now();
-        let is_due = |end: &Moment| *end <= now && coordinator.serving().is_some();
+        let now = state.host.clock.now();
+        let is_due = |end: &Moment| *end <= now && state.serving().is_some();
         for ((principal, generation), _) in ends.iter().filter(|(_, end)| is_due(end)) {
             let change = AccessChange::EndOverlap { generation: *generation };
             let command = Command::ChangeAccess(ChangeAccess { principal: principal.clone(), change });
             // After a failure, the next check proposes it again.
-            let _ = coordinator.replica.propose(command).await;
+            let _ = state.replica.propose(command).await;
         }
     }
 }
 
 /// Returns the ends of the current overlaps. `known` is the result of the previous call, or `None` for the first call.
-fn deadlines(coordinator: &Coordinator, known: Option<&Deadlines>) -> Deadlines {
-    let clock = &coordinator.host.clock;
-    coordinator.replica.read(|table| {
+fn deadlines(state: &NodeState, known: Option<&Deadlines>) -> Deadlines {
+    let clock = &state.host.clock;
+    state.replica.read(|table| {
         let ends = table.accounts().iter().filter_map(|(principal, account)| {
             let overlap = account.overlap.as_ref()?;
             let (id, length) =

@@ -93,7 +93,7 @@ pub(crate) struct Share {
     node_bytes: Arc<AtomicUsize>,
     /// Lets this principal run only one list request over HTTP at a time.
     pub(crate) json_list: tokio::sync::Mutex<()>,
-    /// The leader reads one list at a time, under the mutex `Coordinator::list_turn`. A request locks this mutex first. So each
+    /// The leader reads one list at a time, under the mutex `LeaderState::list_turn`. A request locks this mutex first. So each
     /// principal has at most one request in line for `list_turn`, and principals take turns.
     pub(crate) next_list: tokio::sync::Mutex<()>,
     /// A watch locks this mutex while it sends a snapshot, so this principal gets one snapshot at a time.

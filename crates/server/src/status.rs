@@ -15,11 +15,11 @@ use palisade_proto::v1::{self, node};
 use palisade_raft::{PeerNode, Role};
 use tonic::{Request, Response, Status};
 
-use crate::coordinator::{Coordinator, is_large};
-use crate::dns;
+use crate::coordinator::is_large;
 use crate::health::{Member, Survey, WAITS_FOR_DISK, WAITS_FOR_ROOM, WITHOUT_QUORUM, limits, timing};
 use crate::links;
 use crate::shares::Counted;
+use crate::state::{NodeState, dns};
 use crate::stream::Router;
 use crate::vitals::Links;
 
@@ -42,45 +42,43 @@ const TABLE_PROBLEMS_KEPT: Duration = Duration::from_secs(15);
 ///
 /// A rolling update stops the next node as soon as this one is ready. So a voter may be ready only if the cluster can count on it
 /// for its quorum.
-pub(crate) fn readiness(coordinator: &Coordinator, router: &Router) -> Result<(), &'static str> {
-    let stall_max = coordinator.replica.stretch(STALL_MAX);
-    if coordinator.is_stopping.load(Ordering::Relaxed) {
+pub(crate) fn readiness(state: &NodeState, router: &Router) -> Result<(), &'static str> {
+    let stall_max = state.replica.stretch(STALL_MAX);
+    if state.is_stopping.load(Ordering::Relaxed) {
         return Err("is stopping");
     }
-    if coordinator.replica.is_disk_full() {
+    if state.replica.is_disk_full() {
         return Err(WAITS_FOR_ROOM);
     }
-    let check_is_late =
-        coordinator.vitals.storage.lock().running_for() > coordinator.replica.stretch(CHECK_WAIT_MAX);
-    if coordinator.replica.flush_pending_for() > stall_max || check_is_late {
+    let check_is_late = state.vitals.storage.lock().running_for() > state.replica.stretch(CHECK_WAIT_MAX);
+    if state.replica.flush_pending_for() > stall_max || check_is_late {
         return Err(WAITS_FOR_DISK);
     }
-    if !router.reaches_leader(coordinator) || is_too_far_to_lead(coordinator) {
+    if !router.reaches_leader(state) || is_too_far_to_lead(state) {
         return Err(WITHOUT_QUORUM);
     }
-    if coordinator.vitals.is_stalled.get() {
+    if state.vitals.is_stalled.get() {
         return Err("leads, but can't store its log entries on a majority");
     }
-    if coordinator.vitals.is_behind.get() {
+    if state.vitals.is_behind.get() {
         return Err("lacks log entries that were committed seconds ago");
     }
-    let status = coordinator.replica.status();
+    let status = state.replica.status();
     let lag = status.leader_committed.0.saturating_sub(status.applied.0);
-    if !coordinator.has_caught_up.load(Ordering::Relaxed) || lag > LAG_MAX {
+    if !state.has_caught_up.load(Ordering::Relaxed) || lag > LAG_MAX {
         return Err("has not caught up with the leader yet");
     }
-    if status.role != Role::Leader
-        && coordinator.replica.leader_silence().is_none_or(|silence| silence > stall_max)
+    if status.role != Role::Leader && state.replica.leader_silence().is_none_or(|silence| silence > stall_max)
     {
         return Err("receives no log entries from the leader");
     }
     // A node that replaces a dead one joins under the same name with a new ID. It is ready only once the old ID no longer votes
     // and the change of voters is complete.
-    let members = coordinator.replica.membership();
+    let members = state.replica.membership();
     let mut same_name = members
         .nodes
         .iter()
-        .filter(|(id, peer)| **id != coordinator.node && peer.name == coordinator.config.name.as_str());
+        .filter(|(id, peer)| **id != state.node && peer.name == state.config.name.as_str());
     if same_name.any(|(id, _)| members.voters.contains(id) || members.is_joint) {
         return Err("has not replaced the earlier voter with its name yet");
     }
@@ -88,13 +86,12 @@ pub(crate) fn readiness(coordinator: &Coordinator, router: &Router) -> Result<()
 }
 
 /// Returns whether this node leads, but the responses of a majority arrive only after its lease. It can't write to the log then.
-fn is_too_far_to_lead(coordinator: &Coordinator) -> bool {
-    coordinator.serving().is_some()
-        && links::majority_round_trip(coordinator) >= coordinator.config.timing.election_max
+fn is_too_far_to_lead(state: &NodeState) -> bool {
+    state.serving().is_some() && links::majority_round_trip(state) >= state.config.timing.election_max
 }
 
-fn peer_wait(coordinator: &Coordinator) -> Duration {
-    coordinator.replica.stretch(PEER_WAIT).min(PEER_WAIT_MAX)
+fn peer_wait(state: &NodeState) -> Duration {
+    state.replica.stretch(PEER_WAIT).min(PEER_WAIT_MAX)
 }
 
 fn micros(time: Duration) -> u64 {
@@ -102,38 +99,38 @@ fn micros(time: Duration) -> u64 {
 }
 
 /// Returns what this node reports to its peers.
-pub(crate) async fn own(coordinator: &Coordinator, router: &Router) -> NodeStatusResponse {
-    let links = links::current(coordinator).await;
-    let mut report = own_without_links(coordinator, router);
+pub(crate) async fn own(state: &NodeState, router: &Router) -> NodeStatusResponse {
+    let links = links::current(state).await;
+    let mut report = own_without_links(state, router);
     if let Some(node) = &mut report.node {
         node.round_trip_us = micros(links.longest_round_trip());
-        node.unreached = names_of(coordinator, &links.unreached);
+        node.unreached = names_of(state, &links.unreached);
     }
     let Links { reached, unreached, near, .. } = links;
     NodeStatusResponse { reached, unreached, near, ..report }
 }
 
-fn names_of(coordinator: &Coordinator, nodes: &[u64]) -> Vec<String> {
-    let mut names: Vec<_> = nodes.iter().map(|id| coordinator.member(NodeId(*id)).name).collect();
+fn names_of(state: &NodeState, nodes: &[u64]) -> Vec<String> {
+    let mut names: Vec<_> = nodes.iter().map(|id| state.member(NodeId(*id)).name).collect();
     names.retain(|name| !name.is_empty());
     names.sort();
     names
 }
 
-fn own_without_links(coordinator: &Coordinator, router: &Router) -> NodeStatusResponse {
-    let (config, replica) = (&coordinator.config, &coordinator.replica);
+fn own_without_links(state: &NodeState, router: &Router) -> NodeStatusResponse {
+    let (config, replica) = (&state.config, &state.replica);
     let silences = replica.followers().into_iter().map(|(id, follower)| Silence {
         node: id.0,
-        seconds: coordinator.leader.member_progress.lock().silence(id, Some(&follower)).as_secs(),
+        seconds: state.member_progress.lock().silence(id, Some(&follower)).as_secs(),
     });
-    let slow_flush = *coordinator.vitals.slow_flush.lock();
-    let storage = coordinator.vitals.storage.lock().clone();
+    let slow_flush = *state.vitals.slow_flush.lock();
+    let storage = state.vitals.storage.lock().clone();
     NodeStatusResponse {
         term: replica.status().term.0,
-        lacks_quorum: !router.reaches_leader(coordinator),
+        lacks_quorum: !router.reaches_leader(state),
         missing_data: storage.problem().unwrap_or_default(),
-        node: Some(own_node(coordinator, router)),
-        wall_us: coordinator.host.clock.wall_micros(),
+        node: Some(own_node(state, router)),
+        wall_us: state.host.clock.wall_micros(),
         open_files_max: palisade_host::open_files_max() as u64,
         disk_free_bytes: storage.free_bytes.and_then(Result::ok),
         disk_free_bytes_min: Some(replica.free_bytes_min()),
@@ -142,9 +139,9 @@ fn own_without_links(coordinator: &Coordinator, router: &Router) -> NodeStatusRe
         upgrade_after_s: config.upgrade_after.as_secs(),
         replace_after_s: config.replace_after.as_secs(),
         silences: silences.collect(),
-        not_ready: readiness(coordinator, router).err().unwrap_or_default().to_owned(),
-        is_stalled: coordinator.vitals.is_stalled.get(),
-        certificate_problem: coordinator.keyring.expiry_problem(coordinator.wall_time()).unwrap_or_default(),
+        not_ready: readiness(state, router).err().unwrap_or_default().to_owned(),
+        is_stalled: state.vitals.is_stalled.get(),
+        certificate_problem: state.keyring.expiry_problem(state.wall_time()).unwrap_or_default(),
         is_disk_full: replica.is_disk_full(),
         is_disk_too_slow: slow_flush.is_some(),
         slow_flush_us: slow_flush.map_or(0, micros),
@@ -153,13 +150,13 @@ fn own_without_links(coordinator: &Coordinator, router: &Router) -> NodeStatusRe
         near: Vec::new(),
         election_min_us: micros(config.timing.election_min),
         snapshot_problem: replica.snapshot_problem().unwrap_or_default(),
-        dns_problem: dns::describe(coordinator).unwrap_or_default(),
-        limits: own_limits(coordinator),
+        dns_problem: dns::describe(state).unwrap_or_default(),
+        limits: own_limits(state),
     }
 }
 
-fn own_limits(coordinator: &Coordinator) -> Vec<LimitUse> {
-    let config = &coordinator.config;
+fn own_limits(state: &NodeState) -> Vec<LimitUse> {
+    let config = &state.config;
     let limits = [
         ("connections", Counted::Connection, config.api_limits.connections_max),
         ("streams", Counted::Stream, config.api_limits.streams_max),
@@ -167,7 +164,7 @@ fn own_limits(coordinator: &Coordinator) -> Vec<LimitUse> {
         ("watches", Counted::Watch, config.watch.streams_max),
     ];
     let uses = limits.map(|(name, counted, max)| {
-        let (used, max) = coordinator.shares.fullest(counted, max);
+        let (used, max) = state.shares.fullest(counted, max);
         LimitUse { name: name.to_owned(), used: used as u64, max: max as u64 }
     });
     uses.into()
@@ -175,8 +172,8 @@ fn own_limits(coordinator: &Coordinator) -> Vec<LimitUse> {
 
 /// Returns the limits of the table that are near, and whether sessions have a TTL below `ttl_min`. A large table is read on
 /// another thread, and the result is kept for a while.
-async fn table_problems(coordinator: &Coordinator, ttl_min: Duration) -> Vec<v1::Problem> {
-    let replica = &coordinator.replica;
+async fn table_problems(state: &NodeState, ttl_min: Duration) -> Vec<v1::Problem> {
+    let replica = &state.replica;
     let check = move |table: &LockTable| {
         let mut problems = limits::table_problems(table);
         problems.extend(timing::short_ttls(table, ttl_min));
@@ -185,8 +182,8 @@ async fn table_problems(coordinator: &Coordinator, ttl_min: Duration) -> Vec<v1:
     if !replica.read(is_large) {
         return replica.read(check);
     }
-    let mut known = coordinator.table_problems.lock().await;
-    let now = coordinator.host.clock.now();
+    let mut known = state.vitals.table_problems.lock().await;
+    let now = state.host.clock.now();
     if let Some((_, problems)) = known.as_ref().filter(|(at, _)| now.since(*at) < TABLE_PROBLEMS_KEPT) {
         return problems.clone();
     }
@@ -195,10 +192,10 @@ async fn table_problems(coordinator: &Coordinator, ttl_min: Duration) -> Vec<v1:
     known.insert((now, problems)).1.clone()
 }
 
-fn own_node(coordinator: &Coordinator, router: &Router) -> v1::Node {
-    let (status, flush) = (coordinator.replica.status(), coordinator.replica.flush_times());
-    let peer = coordinator.member(coordinator.node);
-    let links = coordinator.vitals.links.lock().clone();
+fn own_node(state: &NodeState, router: &Router) -> v1::Node {
+    let (status, flush) = (state.replica.status(), state.replica.flush_times());
+    let peer = state.member(state.node);
+    let links = state.vitals.links.lock().clone();
     let role = match status.role {
         Role::Leader => node::Role::Leader,
         Role::Follower => node::Role::Follower,
@@ -206,46 +203,39 @@ fn own_node(coordinator: &Coordinator, router: &Router) -> v1::Node {
         Role::Learner => node::Role::Learner,
     };
     v1::Node {
-        id: coordinator.node.0,
-        name: coordinator.config.name.as_str().to_owned(),
+        id: state.node.0,
+        name: state.config.name.as_str().to_owned(),
         peer_address: peer.peer_address,
         client_address: peer.client_address,
         role: role.into(),
         committed: status.committed.0,
         applied: status.applied.0,
-        uptime_s: coordinator.uptime().as_secs(),
+        uptime_s: state.uptime().as_secs(),
         version: palisade_raft::program_version().to_owned(),
-        commit: coordinator.config.commit.to_owned(),
+        commit: state.config.commit.to_owned(),
         flush_p50_us: flush.p50_micros,
         flush_p99_us: flush.p99_micros,
         snapshot: status.snapshot.0,
-        snapshots_installed: coordinator.metrics.snapshots_installed.get(),
-        log_restarts: coordinator.metrics.log_restarts.get(),
-        key_ids: coordinator.keyring.key().map(|key| key.key_ids()).unwrap_or_default(),
+        snapshots_installed: state.metrics.snapshots_installed.get(),
+        log_restarts: state.metrics.log_restarts.get(),
+        key_ids: state.keyring.key().map(|key| key.key_ids()).unwrap_or_default(),
         // The node that runs the survey fills this in, so that all values come from the same view of the membership.
         votes: false,
-        ready: readiness(coordinator, router).is_ok(),
+        ready: readiness(state, router).is_ok(),
         newest_version: palisade_raft::newest_version().0.into(),
         round_trip_us: micros(links.longest_round_trip()),
-        unreached: names_of(coordinator, &links.unreached),
+        unreached: names_of(state, &links.unreached),
     }
 }
 
 /// Returns the cluster as this node sees it. Unless `local` is set, it also asks each peer for its status.
-pub(crate) async fn cluster(
-    coordinator: &Coordinator,
-    router: &Router,
-    local: bool,
-) -> v1::GetStatusResponse {
-    let replica = &coordinator.replica;
-    let survey = if local {
-        local_survey(coordinator, router, &replica.members())
-    } else {
-        survey(coordinator, router).await
-    };
+pub(crate) async fn cluster(state: &NodeState, router: &Router, local: bool) -> v1::GetStatusResponse {
+    let replica = &state.replica;
+    let survey =
+        if local { local_survey(state, router, &replica.members()) } else { survey(state, router).await };
     let mut problems = survey.problems();
     if !local {
-        problems.extend(table_problems(coordinator, survey.ttl_min()).await);
+        problems.extend(table_problems(state, survey.ttl_min()).await);
     }
     let (leader, term) = survey.leader_and_term(&router.leader());
     replica.read(|table| {
@@ -253,7 +243,7 @@ pub(crate) async fn cluster(
         let identity = header.identity.as_ref();
         let counts = table.counts();
         v1::GetStatusResponse {
-            cluster_name: coordinator.config.cluster.as_str().to_owned(),
+            cluster_name: state.config.cluster.as_str().to_owned(),
             cluster_id: identity.map(|identity| identity.cluster.to_string()).unwrap_or_default(),
             incarnation: identity.map(|identity| identity.incarnation.to_string()).unwrap_or_default(),
             leader: leader.clone(),
@@ -273,14 +263,14 @@ pub(crate) async fn cluster(
 }
 
 /// Asks all members for their status.
-pub(crate) async fn survey(coordinator: &Coordinator, router: &Router) -> Survey {
-    let members = coordinator.replica.members();
-    let others = members.iter().filter(|(id, _, _)| *id != coordinator.node);
-    let others = futures_util::future::join_all(others.map(|member| ask(coordinator, member)));
-    let (others, links) = futures_util::future::join(others, links::current(coordinator)).await;
-    let mut survey = Survey { is_local: false, ..local_survey(coordinator, router, &members) };
+pub(crate) async fn survey(state: &NodeState, router: &Router) -> Survey {
+    let members = state.replica.members();
+    let others = members.iter().filter(|(id, _, _)| *id != state.node);
+    let others = futures_util::future::join_all(others.map(|member| ask(state, member)));
+    let (others, links) = futures_util::future::join(others, links::current(state)).await;
+    let mut survey = Survey { is_local: false, ..local_survey(state, router, &members) };
     survey.members[0].node.round_trip_us = micros(links.longest_round_trip());
-    survey.members[0].node.unreached = names_of(coordinator, &links.unreached);
+    survey.members[0].node.unreached = names_of(state, &links.unreached);
     let own = &mut survey.members[0].report;
     (own.reached, own.unreached, own.near) = (links.reached, links.unreached, links.near);
     survey.members.extend(others);
@@ -290,34 +280,33 @@ pub(crate) async fn survey(coordinator: &Coordinator, router: &Router) -> Survey
 }
 
 /// Returns a survey that has only this node's own status.
-fn local_survey(coordinator: &Coordinator, router: &Router, members: &[(NodeId, PeerNode, bool)]) -> Survey {
+fn local_survey(state: &NodeState, router: &Router, members: &[(NodeId, PeerNode, bool)]) -> Survey {
     let voters = members.iter().filter(|(_, _, votes)| *votes);
-    let votes = voters.clone().any(|(id, _, _)| *id == coordinator.node);
-    let mut report = own_without_links(coordinator, router);
+    let votes = voters.clone().any(|(id, _, _)| *id == state.node);
+    let mut report = own_without_links(state, router);
     let node = v1::Node { votes, ..report.node.take().unwrap_or_default() };
-    let last_quorum = *coordinator.last_quorum.lock();
+    let last_quorum = *state.last_quorum.lock();
     Survey {
         own_name: node.name.clone(),
         members: vec![Member { node, report, ..Member::default() }],
         voters: voters.count(),
         is_local: true,
-        reaches_leader: router.reaches_leader(coordinator),
-        since_quorum: last_quorum.map(|at| coordinator.host.clock.now().since(at)),
-        version: coordinator.replica.read(|table| table.header().version.0.into()),
-        is_insecure: coordinator.config.insecure,
-        timing: coordinator.config.timing,
-        obstacle: coordinator.vitals.obstacle.lock().clone(),
-        unresolved_voters: dns::unresolved_voters(coordinator),
-        loopback: coordinator.vitals.loopback.lock().clone(),
+        reaches_leader: router.reaches_leader(state),
+        since_quorum: last_quorum.map(|at| state.host.clock.now().since(at)),
+        version: state.replica.read(|table| table.header().version.0.into()),
+        is_insecure: state.config.insecure,
+        timing: state.config.timing,
+        obstacle: state.vitals.obstacle.lock().clone(),
+        unresolved_voters: dns::unresolved_voters(state),
+        loopback: state.vitals.loopback.lock().clone(),
     }
 }
 
 /// Asks a peer for its status, and estimates the offset of its clock. A peer that doesn't respond gets the role `Unreachable`.
-async fn ask(coordinator: &Coordinator, (id, peer, votes): &(NodeId, PeerNode, bool)) -> Member {
-    let sent = coordinator.host.clock.wall_micros();
-    let response =
-        tokio::time::timeout(peer_wait(coordinator), of_peer(coordinator, *id, &peer.peer_address)).await;
-    let received = coordinator.host.clock.wall_micros();
+async fn ask(state: &NodeState, (id, peer, votes): &(NodeId, PeerNode, bool)) -> Member {
+    let sent = state.host.clock.wall_micros();
+    let response = tokio::time::timeout(peer_wait(state), of_peer(state, *id, &peer.peer_address)).await;
+    let received = state.host.clock.wall_micros();
     let mut report = response.ok().and_then(Result::ok).unwrap_or_default();
     let unreachable = || v1::Node { role: node::Role::Unreachable.into(), ..v1::Node::default() };
     // Take the addresses from this node's membership. A new learner doesn't know its own until it has received the membership.
@@ -338,28 +327,28 @@ async fn ask(coordinator: &Coordinator, (id, peer, votes): &(NodeId, PeerNode, b
 }
 
 /// Returns the status of another member. It is empty if that one doesn't respond.
-pub(crate) async fn report_of(coordinator: &Coordinator, node: NodeId) -> NodeStatusResponse {
-    let address = coordinator.member(node).peer_address;
-    let report = tokio::time::timeout(peer_wait(coordinator), of_peer(coordinator, node, &address)).await;
+pub(crate) async fn report_of(state: &NodeState, node: NodeId) -> NodeStatusResponse {
+    let address = state.member(node).peer_address;
+    let report = tokio::time::timeout(peer_wait(state), of_peer(state, node, &address)).await;
     report.ok().and_then(Result::ok).unwrap_or_default()
 }
 
 /// Requests the status of another node.
 pub(crate) async fn of_peer(
-    coordinator: &Coordinator,
+    state: &NodeState,
     node: NodeId,
     address: &str,
 ) -> Result<NodeStatusResponse, Status> {
     let ask_on = async |channel| {
         let mut request = Request::new(NodeStatusRequest {});
-        coordinator.replica.credentials().stamp(request.metadata_mut(), node);
+        state.replica.credentials().stamp(request.metadata_mut(), node);
         RelayClient::new(channel).node_status(request).await.map(Response::into_inner)
     };
-    let net = coordinator.replica.net_to(Some(&coordinator.member(node).name));
+    let net = state.replica.net_to(Some(&state.member(node).name));
     let new =
         palisade_host::channel(net, address, PEER_WAIT).map_err(|why| Status::internal(why.to_string()))?;
     // The handshakes of a new connection can take too long on a slow link. But the one of the link tests may have just died.
-    let links = coordinator.vitals.links.lock().clone();
+    let links = state.vitals.links.lock().clone();
     let tested = links.channels.get(&node.0).filter(|_| links.longest_round_trip() > PEER_WAIT / 8);
     let calls = tested.cloned().into_iter().chain([new]).map(|channel| Box::pin(ask_on(channel)));
     select_ok(calls).await.map(|(status, _)| status)

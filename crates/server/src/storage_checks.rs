@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use crate::config::Storage;
-use crate::coordinator::Coordinator;
+use crate::state::NodeState;
 use crate::vitals::RunningCheck;
 
 const CHECK_EVERY: Duration = Duration::from_secs(2);
@@ -17,13 +17,13 @@ const CHECK_EVERY: Duration = Duration::from_secs(2);
 const FLUSH_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// Runs forever, and keeps `Vitals::storage` up to date. A result stays until the next check has ended.
-pub(crate) async fn run(coordinator: Arc<Coordinator>) {
+pub(crate) async fn run(state: Arc<NodeState>) {
     // The log can wait for room, and the free space must still be measured then.
-    tokio::join!(check_log(&coordinator), follow_free_space(&coordinator));
+    tokio::join!(check_log(&state), follow_free_space(&state));
 }
 
-async fn check_log(coordinator: &Coordinator) {
-    let Coordinator { replica, vitals, .. } = coordinator;
+async fn check_log(state: &NodeState) {
+    let NodeState { replica, vitals, .. } = state;
     loop {
         sleep(CHECK_EVERY).await;
         let is_idle =
@@ -31,11 +31,9 @@ async fn check_log(coordinator: &Coordinator) {
         let idle_log_end = is_idle.then(|| replica.log_end());
         vitals.storage.lock().running = Some(RunningCheck { began: Instant::now(), idle_log_end });
         let missing = replica.check_files().await.err().map(|error| error.to_string());
-        note_missing_file(coordinator, missing);
+        note_missing_file(state, missing);
         // Too little room is reported anyway. A flush would wait for it, and make the node unready although no entry has to wait.
-        if is_idle
-            && measure_free_space(coordinator).await.is_none_or(|free| free >= replica.free_bytes_min())
-        {
+        if is_idle && measure_free_space(state).await.is_none_or(|free| free >= replica.free_bytes_min()) {
             // After a failure, `Replica::failed` stops the node.
             let _ = replica.flush_again().await;
         }
@@ -43,8 +41,8 @@ async fn check_log(coordinator: &Coordinator) {
     }
 }
 
-fn note_missing_file(coordinator: &Coordinator, missing: Option<String>) {
-    let before = std::mem::replace(&mut coordinator.vitals.storage.lock().missing_file, missing.clone());
+fn note_missing_file(state: &NodeState, missing: Option<String>) {
+    let before = std::mem::replace(&mut state.vitals.storage.lock().missing_file, missing.clone());
     match (before, missing) {
         (None, Some(why)) => tracing::error!(
             why,
@@ -55,19 +53,19 @@ fn note_missing_file(coordinator: &Coordinator, missing: Option<String>) {
     }
 }
 
-async fn follow_free_space(coordinator: &Coordinator) {
+async fn follow_free_space(state: &NodeState) {
     loop {
-        measure_free_space(coordinator).await;
+        measure_free_space(state).await;
         sleep(CHECK_EVERY).await;
     }
 }
 
 /// Publishes the free bytes of the disk, and returns them if they are known.
-async fn measure_free_space(coordinator: &Coordinator) -> Option<u64> {
-    let Storage::Disk { directory, .. } = &coordinator.config.storage else { return None };
+async fn measure_free_space(state: &NodeState) -> Option<u64> {
+    let Storage::Disk { directory, .. } = &state.config.storage else { return None };
     let directory = directory.clone();
     let free = tokio::task::spawn_blocking(move || palisade_host::disk_free_bytes(&directory)).await.ok()?;
     let free = free.map_err(|error| error.to_string());
-    coordinator.vitals.storage.lock().free_bytes = Some(free.clone());
+    state.vitals.storage.lock().free_bytes = Some(free.clone());
     free.ok()
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use palisade_core::command::{ClusterVersion, Command, SetVersion};
 
-use crate::coordinator::Coordinator;
+use crate::state::NodeState;
 use crate::status;
 use crate::stream::Router;
 
@@ -20,10 +20,9 @@ const CHECK_EVERY_MAX: Duration = Duration::from_secs(10);
 const INITIAL_SURVEYS: u32 = 3;
 
 /// Returns the version of a new cluster: the newest one that all members support. It is 1 if a member doesn't respond.
-pub(crate) async fn initial_version(coordinator: &Coordinator, router: &Router) -> ClusterVersion {
+pub(crate) async fn initial_version(state: &NodeState, router: &Router) -> ClusterVersion {
     for _ in 0..INITIAL_SURVEYS {
-        if let Ok(version @ 1..) = u8::try_from(status::survey(coordinator, router).await.supported_version())
-        {
+        if let Ok(version @ 1..) = u8::try_from(status::survey(state, router).await.supported_version()) {
             return ClusterVersion(version);
         }
     }
@@ -32,18 +31,18 @@ pub(crate) async fn initial_version(coordinator: &Coordinator, router: &Router) 
 
 /// Raises the cluster version when that is due and this node leads. Returns once this node leads and the cluster has the newest
 /// version that this program supports.
-pub(crate) async fn run(coordinator: Arc<Coordinator>, router: Arc<Router>) {
-    let (replica, wait) = (&coordinator.replica, coordinator.config.upgrade_after);
+pub(crate) async fn run(state: Arc<NodeState>, router: Arc<Router>) {
+    let (replica, wait) = (&state.replica, state.config.upgrade_after);
     loop {
-        coordinator.starts_serving().await;
+        state.starts_serving().await;
         if replica.read(|table| table.header().version) >= palisade_raft::newest_version() {
             return;
         }
         let members = replica.members();
-        if let Some(upgrade) = status::survey(&coordinator, &router).await.upgrade()
+        if let Some(upgrade) = status::survey(&state, &router).await.upgrade()
             && upgrade.due_in.is_zero()
             // This mutex keeps the leader from admitting a new node while it raises the version.
-            && let Ok(_turn) = coordinator.leader.version_turn.try_lock()
+            && let Ok(_turn) = state.version_turn.try_lock()
             // A node that has joined during the survey may run an older program.
             && replica.members() == members
             && let Ok(version) = u8::try_from(upgrade.version).map(ClusterVersion)

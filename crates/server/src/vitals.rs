@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use palisade_core::ids::LogIndex;
+use palisade_host::Moment;
+use palisade_proto::v1;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::transport::Channel;
@@ -24,6 +26,8 @@ pub(crate) struct Vitals {
     pub(crate) obstacle: Mutex<Option<Obstacle>>,
     /// Describes the peer port if it listens on loopback while other members don't (`loopback.rs`).
     pub(crate) loopback: Mutex<Option<String>>,
+    /// The limits that were near when the status last read a large table.
+    pub(crate) table_problems: tokio::sync::Mutex<Option<(Moment, Vec<v1::Problem>)>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

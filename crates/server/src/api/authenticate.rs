@@ -21,8 +21,8 @@ use palisade_proto::v1;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Api, client_of, http, operations};
-use crate::coordinator::{Authenticated, Coordinator};
-use crate::dns::no_leader_error;
+use crate::state::dns::no_leader_error;
+use crate::state::{Authenticated, NodeState};
 use crate::{error, port};
 
 /// A request waits at most this long until the node has caught up with the leader.
@@ -40,16 +40,16 @@ where
     if operations::PUBLIC_PATHS.contains(&path) || path.starts_with("/grpc.health.v1.Health/") {
         return next(request).await;
     }
-    let admitted =
-        api.authenticate(request.headers(), request.extensions()).await.and_then(|authenticated| {
-            port::admit(&api.coordinator, &authenticated, &request).map(|()| authenticated)
-        });
+    let admitted = api
+        .authenticate(request.headers(), request.extensions())
+        .await
+        .and_then(|authenticated| port::admit(&api.state, &authenticated, &request).map(|()| authenticated));
     let refuse = http::error_format(&request);
     match admitted {
         // The credential is genuine, but the request is refused. One cause is a cluster that was bootstrapped again: it knows
         // no principals until an admin restores a backup. Clients that held locks in the old cluster must still learn that
         // these locks are gone. So the refusal includes the token base, which changes with each bootstrap.
-        Err(error) if identify(&api.coordinator, request.headers(), request.extensions()).is_ok() => {
+        Err(error) if identify(&api.state, request.headers(), request.extensions()).is_ok() => {
             api.with_token_base(refuse(error))
         }
         Err(error) => refuse(error),
@@ -58,7 +58,7 @@ where
             tokio::select! {
                 biased;
                 response = next(request) => response,
-                error = api.coordinator.revoked(&authenticated) => refuse(error),
+                error = api.state.revoked(&authenticated) => refuse(error),
             }
         }
     }
@@ -76,18 +76,17 @@ pub(super) fn grpc_caller<T>(request: &tonic::Request<T>) -> Result<Authenticate
 /// Returns the caller that the access token proves. Without an access token, it uses the client certificate. It doesn't check
 /// for revocation. The error is the reason for the metrics and the audit log: `missing` or `invalid`.
 fn identify(
-    coordinator: &Coordinator,
+    state: &NodeState,
     headers: &HeaderMap,
     extensions: &Extensions,
 ) -> Result<Authenticated, &'static str> {
-    let (principal, generation, key_id) = if coordinator.config.insecure {
+    let (principal, generation, key_id) = if state.config.insecure {
         (Principal::anonymous(), None, None)
     } else if let Some(value) = headers.get(header::AUTHORIZATION) {
         let words = value.to_str().ok().and_then(|value| value.split_once(' '));
         let (_, token) =
             words.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).ok_or("invalid")?;
-        let claims =
-            coordinator.keyring.key().and_then(|key| key.verify_token(token.trim())).ok_or("invalid")?;
+        let claims = state.keyring.key().and_then(|key| key.verify_token(token.trim())).ok_or("invalid")?;
         (claims.principal, Some(claims.generation), Some(claims.key_id))
     } else {
         let name = extensions.get::<Remote>().and_then(Remote::certificate_name).ok_or("missing")?;
@@ -104,34 +103,34 @@ impl Api {
         headers: &HeaderMap,
         extensions: &Extensions,
     ) -> Result<Authenticated, v1::Error> {
-        let coordinator = &self.coordinator;
-        let (reason, principal) = match identify(coordinator, headers, extensions) {
+        let state = &self.state;
+        let (reason, principal) = match identify(state, headers, extensions) {
             Ok(authenticated) if self.is_valid(&authenticated.caller).await? => return Ok(authenticated),
             Ok(authenticated) => ("revoked", Some(authenticated.caller.principal)),
             Err(reason) => (reason, None),
         };
-        coordinator.metrics.authentication_failed(reason);
-        coordinator.audit.unauthenticated(principal.as_ref(), client_of(extensions), reason);
+        state.metrics.authentication_failed(reason);
+        state.audit.unauthenticated(principal.as_ref(), client_of(extensions), reason);
         Err(unauthenticated())
     }
 
     /// Returns whether a genuine credential is still valid. Fails with a temporary error if this node can't know.
     async fn is_valid(&self, caller: &Caller) -> Result<bool, v1::Error> {
-        let coordinator = &self.coordinator;
+        let state = &self.state;
         if caller.principal.is_built_in() {
-            return Ok(coordinator.accepts(caller));
+            return Ok(state.accepts(caller));
         }
         // Until the node has caught up once since its start, its table can be arbitrarily old, and could accept a credential
         // that was revoked long ago.
-        if coordinator.has_caught_up.load(Ordering::Relaxed) {
+        if state.has_caught_up.load(Ordering::Relaxed) {
             // The generation of an access token is the token base plus the index of the log entry that issued it. If this node
             // has applied that entry and rejects the token, the token is no longer valid. Any other credential may have become
             // valid through an entry that this node lacks, such as a renewal or a restore, so the node catches up first.
-            let applied_generations = coordinator.replica.read(|table| {
+            let applied_generations = state.replica.read(|table| {
                 let header = table.header();
                 header.token_base.get()..=header.token_base.at(header.applied)
             });
-            let is_accepted = coordinator.accepts(caller);
+            let is_accepted = state.accepts(caller);
             if is_accepted
                 || caller.generation.is_some_and(|generation| applied_generations.contains(&generation))
             {
@@ -139,7 +138,7 @@ impl Api {
             }
         }
         Box::pin(self.catch_up()).await?;
-        Ok(coordinator.accepts(caller))
+        Ok(state.accepts(caller))
     }
 
     /// Waits until this node has applied every command that was completed before this call.
@@ -158,17 +157,17 @@ impl Api {
             }
             let asked = Instant::now();
             let read = self.call(&root, read).await.ok()?;
-            self.coordinator.watches.caught_up(read.lock?.index).await.then(|| *last = Some(asked))
+            self.watches.caught_up(read.lock?.index).await.then(|| *last = Some(asked))
         };
-        let wait = self.coordinator.replica.stretch(CATCH_UP_WAIT);
+        let wait = self.state.replica.stretch(CATCH_UP_WAIT);
         if timeout(wait, catching_up).await.ok().flatten().is_none() {
-            return Err(if self.router.reaches_leader(&self.coordinator) {
+            return Err(if self.router.reaches_leader(&self.state) {
                 error::behind()
             } else {
-                no_leader_error(&self.coordinator)
+                no_leader_error(&self.state)
             });
         }
-        self.coordinator.has_caught_up.store(true, Ordering::Relaxed);
+        self.state.has_caught_up.store(true, Ordering::Relaxed);
         Ok(())
     }
 

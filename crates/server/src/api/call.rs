@@ -106,7 +106,7 @@ impl Api {
     }
 
     pub(super) fn wait_grace(&self) -> Duration {
-        self.coordinator.replica.stretch(WAIT_GRACE)
+        self.state.replica.stretch(WAIT_GRACE)
     }
 
     /// Opens the session of a key, or renews it if it is open.
@@ -127,14 +127,14 @@ impl Api {
         name: &'static str,
         access: &Access<'_>,
     ) -> Result<(), v1::Error> {
-        self.coordinator.metrics.request(name);
-        if self.coordinator.denial(caller, access)?.is_none() {
+        self.state.metrics.request(name);
+        if self.state.denial(caller, access)?.is_none() {
             return Ok(());
         }
         // An admin may just have given the right, in an entry that this node hasn't applied yet. If the node can't catch up, it
         // decides with the rights that it knows.
         let _ = Box::pin(self.catch_up()).await;
-        self.coordinator.allow(caller, name, access)
+        self.state.allow(caller, name, access)
     }
 
     /// Checks sequencers. This node can answer without the leader if all their holds have ended, because an ended hold
@@ -166,7 +166,7 @@ impl Api {
     }
 
     pub(super) async fn keys(&self) -> Result<v1::GetKeysResponse, v1::Error> {
-        let jwks = self.coordinator.keyring.public_keys().jwks();
+        let jwks = self.state.keyring.public_keys().jwks();
         Ok(v1::GetKeysResponse { jwks })
     }
 }

@@ -1,4 +1,4 @@
-//! Answers `get_status`, and updates gRPC's health service and the metric `palisade_problems`.
+//! Answers `get_status`, and updates the metric `palisade_problems`.
 //!
 //! `get_status` and the metric need a *survey*: this node asks every other member for its status. Concurrent callers share one
 //! survey.
@@ -7,15 +7,11 @@ use std::time::Duration;
 
 use palisade_proto::v1;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tonic_health::ServingStatus;
-use tonic_health::server::HealthReporter;
+use tokio::time::{Instant, sleep_until, timeout};
 
-use super::{Api, SERVICE};
+use super::Api;
 use crate::{error, status};
 
-/// The status of gRPC's health service is updated this often. HTTP's `/readyz` is always current.
-const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// A scrape of the metrics reuses a survey that is at most this old, because each survey opens connections to all peers.
 const PROBLEMS_AGE_MAX: Duration = Duration::from_secs(5);
 /// A scrape waits at most this long for a new survey. An unreachable peer must not delay all other metrics.
@@ -32,29 +28,7 @@ pub(super) struct SharedSurvey {
 
 impl Api {
     pub(super) fn readiness(&self) -> Result<(), &'static str> {
-        status::readiness(&self.coordinator, &self.router)
-    }
-
-    /// Keeps the status of gRPC's health service up to date. Never returns.
-    pub(crate) async fn report_health(self, health: HealthReporter) {
-        let mut reported = None;
-        loop {
-            // The next two steps have nothing to do with the health service. They share its timer, so that an idle node wakes
-            // up less often.
-            self.router.announce_members(&self.coordinator);
-            if self.router.reaches_leader(&self.coordinator) {
-                *self.coordinator.last_quorum.lock() = Some(self.coordinator.host.clock.now());
-            }
-            let status =
-                if self.readiness().is_ok() { ServingStatus::Serving } else { ServingStatus::NotServing };
-            if reported.replace(status) != Some(status) {
-                // In gRPC's health protocol, the empty name stands for the whole server.
-                for service in ["", SERVICE] {
-                    health.set_service_status(service, status).await;
-                }
-            }
-            sleep(CHECK_EVERY).await;
-        }
+        status::readiness(&self.state, &self.router)
     }
 
     /// Updates `palisade_problems`. Only a scrape calls this, so that an idle node stays idle.
@@ -70,7 +44,7 @@ impl Api {
     /// Returns the status of the cluster. With `local`, it reports only what this node knows, without asking the peers.
     pub(super) async fn status(&self, local: bool) -> Result<v1::GetStatusResponse, v1::Error> {
         if local {
-            return Ok(status::cluster(&self.coordinator, &self.router, true).await);
+            return Ok(status::cluster(&self.state, &self.router, true).await);
         }
         let mut result = self.next_survey();
         let status = result.wait_for(Option::is_some).await.ok().and_then(|status| status.clone());
@@ -86,11 +60,11 @@ impl Api {
             None => now,
         };
         let (sender, result) = watch::channel(None);
-        let (coordinator, router) = (self.coordinator.clone(), self.router.clone());
+        let (state, router) = (self.state.clone(), self.router.clone());
         tokio::spawn(async move {
             sleep_until(start).await;
-            let status = status::cluster(&coordinator, &router, false).await;
-            coordinator.metrics.set_problems(&status.problems);
+            let status = status::cluster(&state, &router, false).await;
+            state.metrics.set_problems(&status.problems);
             sender.send_replace(Some(status));
         });
         latest.insert(SharedSurvey { start, result }).result.clone()

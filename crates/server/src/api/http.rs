@@ -22,7 +22,7 @@ use serde_json::json;
 use super::document::{JSON, add_error_headers, document};
 use super::input::{self, Input};
 use super::{Api, authenticate, batch, client_of, console, kubernetes, openapi, operations, sse};
-use crate::coordinator::Authenticated;
+use crate::state::Authenticated;
 use crate::{error, metrics, port};
 
 /// Resources may cache the public keys for this time, in seconds.
@@ -169,7 +169,7 @@ pub(super) async fn call(api: &Api, operation: &str, request: Request) -> Respon
     // principal runs only one list request at a time.
     let is_list = operation.starts_with("list_") || operation == "get_history";
     let principal = head.extensions.get::<Authenticated>().map(|found| &found.caller.principal);
-    let share = is_list.then(|| api.coordinator.shares.of(principal));
+    let share = is_list.then(|| api.state.shares.of(principal));
     let _turn = match &share {
         Some(share) => Some(share.json_list.lock().await),
         None => None,
@@ -249,8 +249,7 @@ pub(crate) fn error_format(request: &Request) -> fn(v1::Error) -> Response {
 async fn health(State(api): State<Api>) -> Response {
     let ready = api.readiness().is_ok();
     let status = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    let leader =
-        if api.router.reaches_leader(&api.coordinator) { api.router.leader().name } else { String::new() };
+    let leader = if api.router.reaches_leader(&api.state) { api.router.leader().name } else { String::new() };
     document(status, JSON, &json!({ "ready": ready, "leader": leader }))
 }
 
@@ -262,17 +261,16 @@ async fn readyz(State(api): State<Api>) -> Response {
 
 async fn show_metrics(State(api): State<Api>, extensions: Extensions) -> Response {
     // Callers at the port for metrics have no credential.
-    let rights = extensions.get::<Authenticated>().map(|known| api.coordinator.rights_of(&known.caller));
+    let rights = extensions.get::<Authenticated>().map(|known| api.state.rights_of(&known.caller));
     api.count_problems().await;
-    let (streams, watches) = (api.router.stream_count(), api.coordinator.watches.stream_count());
-    let now = WallTime(api.coordinator.host.clock.wall_micros());
-    let text =
-        api.coordinator.metrics.render(&api.coordinator.replica, rights.as_ref(), now, streams, watches);
+    let (streams, watches) = (api.router.stream_count(), api.watches.stream_count());
+    let now = WallTime(api.state.host.clock.wall_micros());
+    let text = api.state.metrics.render(&api.state.replica, rights.as_ref(), now, streams, watches);
     ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], text).into_response()
 }
 
 async fn jwks(State(api): State<Api>) -> Response {
-    let keys = api.coordinator.keyring.public_keys().jwks();
+    let keys = api.state.keyring.public_keys().jwks();
     let age = format!("max-age={KEYS_MAX_AGE_S}");
     let headers =
         [(header::CONTENT_TYPE, "application/jwk-set+json".to_owned()), (header::CACHE_CONTROL, age)];
@@ -280,7 +278,7 @@ async fn jwks(State(api): State<Api>) -> Response {
 }
 
 async fn authority(State(api): State<Api>) -> Response {
-    match api.coordinator.keyring.client_authority() {
+    match api.state.keyring.client_authority() {
         Some(pem) => ([(header::CONTENT_TYPE, "application/x-pem-file")], pem).into_response(),
         None => problem(&error::unknown_call(
             "this node has no CA certificate, because it runs without TLS".to_owned(),

@@ -35,7 +35,7 @@ pub(super) async fn read_longer_body(
     body: Body,
     extra_bytes: usize,
 ) -> Result<Bytes, v1::Error> {
-    let max = api.coordinator.config.api_limits.body_bytes_max;
+    let max = api.state.config.api_limits.body_bytes_max;
     let allowed = max.saturating_add(extra_bytes);
     let length =
         headers.get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());

@@ -13,9 +13,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Api;
 use super::table::Limit;
-use crate::dns::no_leader_error;
 use crate::error;
 use crate::signer::Signed;
+use crate::state::dns::no_leader_error;
 use crate::stream::{EdgeStream, StreamKind};
 
 /// How long a call waits for the leader's first response. The slowest request, a removal of nodes, needs several log entries.
@@ -100,7 +100,7 @@ impl<'a> InternalStream<'a> {
         if unsigned.is_empty() {
             return Ok(());
         }
-        let key = self.api.coordinator.keyring.key().ok_or_else(error::no_cluster_key)?;
+        let key = self.api.state.keyring.key().ok_or_else(error::no_cluster_key)?;
         let signing = self.api.signing_threads.sign(key, unsigned, std::mem::take(&mut self.signed));
         self.signed = signing.await.ok_or_else(error::outcome_unknown)?;
         Ok(())
@@ -113,7 +113,7 @@ impl<'a> InternalStream<'a> {
             return Err(if self.is_sent {
                 error::outcome_unknown()
             } else {
-                no_leader_error(&self.api.coordinator)
+                no_leader_error(&self.api.state)
             });
         }
         if self.is_sent && !self.may_repeat() {

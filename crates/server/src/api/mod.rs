@@ -17,6 +17,7 @@ mod console;
 pub mod decoders;
 mod document;
 pub(crate) mod entrance;
+mod floor;
 pub(crate) mod grpc_health;
 mod health;
 pub(crate) mod http;
@@ -52,7 +53,9 @@ use crate::coordinator::Coordinator;
 use crate::error;
 use crate::rates::Rates;
 use crate::signer::SigningThreads;
+use crate::state::NodeState;
 use crate::stream::Router;
+use crate::watches::Watches;
 
 /// The name of the service in the protocol.
 pub(crate) const SERVICE: &str = "palisade.v1.LockService";
@@ -70,8 +73,10 @@ impl std::ops::Deref for Api {
 }
 
 pub(crate) struct Shared {
+    pub(crate) state: Arc<NodeState>,
     pub(crate) coordinator: Arc<Coordinator>,
     pub(crate) router: Arc<Router>,
+    watches: Arc<Watches>,
     /// Limits the unary calls in progress.
     calls: Semaphore,
     /// Limits the unary keepalives in progress. They have their own limit, so that waiting calls can't block them.
@@ -98,11 +103,13 @@ pub(crate) struct Shared {
 }
 
 impl Api {
-    pub(crate) fn new(coordinator: Arc<Coordinator>, router: Arc<Router>) -> Self {
-        let limits = coordinator.config.api_limits;
+    pub(crate) fn new(coordinator: Arc<Coordinator>, router: Arc<Router>, watches: Arc<Watches>) -> Self {
+        let limits = coordinator.state.config.api_limits;
         Self(Arc::new(Shared {
+            state: coordinator.state.clone(),
             coordinator,
             router,
+            watches,
             calls: Semaphore::new(limits.calls_max),
             keepalives: Semaphore::new(limits.calls_max),
             releases: Semaphore::new(limits.calls_max),
@@ -126,7 +133,7 @@ impl Api {
                 .with_service_name(SERVICE)
                 .with_service_name("grpc.health.v1.Health")
         };
-        let max = self.coordinator.config.api_limits.message_bytes_max;
+        let max = self.state.config.api_limits.message_bytes_max;
         // Many tools, such as Python's reflection client, still use `v1alpha`.
         Ok(Routes::new(LockServiceServer::new(self.clone()).max_decoding_message_size(max))
             .add_service(reflection().build_v1()?)
@@ -141,7 +148,7 @@ impl Api {
     }
 
     fn token_base(&self) -> u64 {
-        self.coordinator.replica.read(|table| table.header().token_base.get())
+        self.state.replica.read(|table| table.header().token_base.get())
     }
 
     /// Returns the addresses that clients learn from `batch` and `poll`.
@@ -172,7 +179,7 @@ impl Api {
         count: usize,
     ) -> Result<(), v1::Error> {
         let Some(client) = client else { return Ok(()) };
-        let taken = rates.take(client, count, self.coordinator.host.clock.now());
+        let taken = rates.take(client, count, self.state.host.clock.now());
         taken.map_err(|wait| error::rate_limited(rates.limit(), what, wait))
     }
 }

@@ -271,7 +271,7 @@ operations! {
             access: Anyone, run: api.check_one_sequencer(caller, m),
         }
         get_floor(api, _caller, m: GetFloorRequest) -> GetFloorResponse {
-            access: To(Fence, One(&m.lock)), run: api.coordinator.signed_floor(&m),
+            access: To(Fence, One(&m.lock)), run: api.signed_floor(&m),
         }
         get_status(api, _caller, m: GetStatusRequest) -> GetStatusResponse {
             access: Access::Status, run: api.status(m.local),

@@ -12,9 +12,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Api;
 use crate::coordinator::{Coordinator, log_index};
-use crate::dns::no_leader_error;
 use crate::error;
 use crate::news::Latest;
+use crate::state::dns::no_leader_error;
 
 const WAIT_MS_MAX: u64 = 60_000;
 /// How often a waiting call checks that this node reaches a leader. It fails at the second check in a row that finds none, so
@@ -65,10 +65,10 @@ async fn wait_for_news(api: &Api, caller: &Caller, request: &v1::PollRequest) ->
     let mut leader_seen = Instant::now();
     loop {
         let (known, now) = (look_up(&api.coordinator, caller, request), Instant::now());
-        if api.router.reaches_leader(&api.coordinator) {
+        if api.router.reaches_leader(&api.state) {
             leader_seen = now;
         } else if now > leader_seen + CHECK_INTERVAL * 3 / 2 {
-            return Err(no_leader_error(&api.coordinator));
+            return Err(no_leader_error(&api.state));
         }
         match known {
             Known::Ask => return Ok(true),
@@ -81,7 +81,7 @@ async fn wait_for_news(api: &Api, caller: &Caller, request: &v1::PollRequest) ->
 }
 
 fn look_up(coordinator: &Coordinator, caller: &Caller, request: &v1::PollRequest) -> Known {
-    coordinator.replica.read(|table| {
+    coordinator.state.replica.read(|table| {
         let after = log_index(table, request.after);
         match Coordinator::find_session(table, &request.key) {
             Some((id, session))

@@ -14,8 +14,8 @@ use tonic::Status;
 
 use super::Api;
 use super::http::problem;
-use crate::coordinator::Authenticated;
 use crate::error;
+use crate::state::Authenticated;
 
 /// After this time in milliseconds, a browser that lost its stream opens a new one.
 const RETRY_MS: u32 = 1_000;

@@ -11,8 +11,8 @@ use tonic::{Response, Status, Streaming};
 
 use super::Api;
 use super::table::{Limit, Operation};
-use crate::coordinator::Authenticated;
 use crate::error;
+use crate::state::Authenticated;
 use crate::stream::{EdgeStream, Frames, StreamKind};
 use crate::watches::{self, FloorFormat, StreamFormat, WatchFormat};
 
@@ -24,7 +24,7 @@ impl Api {
     ) -> Result<watches::Frames<v1::WatchResponse>, v1::Error> {
         let (filter, from) = convert::watch::watch(request)?;
         self.authorize(&authenticated.caller, WatchFormat::NAME, &WatchFormat::access(&filter)).await?;
-        watches::open::<WatchFormat>(&self.coordinator, &self.router, authenticated, filter, from)
+        watches::open::<WatchFormat>(&self.watches, &self.state, &self.router, authenticated, filter, from)
     }
 
     pub(super) async fn open_floor_watch(
@@ -34,7 +34,7 @@ impl Api {
     ) -> Result<watches::Frames<v1::WatchFloorsResponse>, v1::Error> {
         let (filter, from) = convert::floor::watch_floors(request)?;
         self.authorize(&authenticated.caller, FloorFormat::NAME, &FloorFormat::access(&filter)).await?;
-        watches::open::<FloorFormat>(&self.coordinator, &self.router, authenticated, filter, from)
+        watches::open::<FloorFormat>(&self.watches, &self.state, &self.router, authenticated, filter, from)
     }
 }
 
@@ -44,7 +44,7 @@ pub(super) fn open(
     authenticated: Authenticated,
     frames: Streaming<v1::ClientFrame>,
 ) -> Result<Response<Frames>, Status> {
-    if api.router.stream_count() >= api.coordinator.config.api_limits.streams_max {
+    if api.router.stream_count() >= api.state.config.api_limits.streams_max {
         return Err(Status::resource_exhausted("this node has reached its limit of client streams"));
     }
     let stream = api.router.open(&api.coordinator, authenticated.caller.clone(), StreamKind::Client);
@@ -64,7 +64,7 @@ async fn read(
     response_dropped: CancellationToken,
 ) {
     let client = authenticated.caller.address;
-    let mut revoked = std::pin::pin!(api.coordinator.revoked(&authenticated));
+    let mut revoked = std::pin::pin!(api.state.revoked(&authenticated));
     loop {
         let frame = tokio::select! {
             error = &mut revoked => Some(Err(error::status(&error))),

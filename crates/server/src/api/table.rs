@@ -174,7 +174,7 @@ macro_rules! operations {
 
             $(async fn $public_name(&self, _: Request<v1::$PublicRequest>) -> Result<Response<v1::$PublicResponse>, Status> {
                 let $public_api = self;
-                self.coordinator.metrics.request(stringify!($public_name));
+                self.state.metrics.request(stringify!($public_name));
                 $public_run.await.map(Response::new).map_err(|error| error::status(&error))
             })*
 
@@ -225,7 +225,7 @@ macro_rules! operations {
                 }).await,)*
                 $(stringify!($public_name) => json::<v1::$PublicResponse>(async {
                     let ($public_api, _) = (api, input.read::<v1::$PublicRequest>()?);
-                    api.coordinator.metrics.request(stringify!($public_name));
+                    api.state.metrics.request(stringify!($public_name));
                     $public_run.await
                 }).await,)*
                 _ => return None,

@@ -19,7 +19,7 @@ impl Call<'_> {
         request: &v1::SetSettingsRequest,
         respond: fn(&Reply) -> Option<response::Result>,
     ) -> Option<Proposal> {
-        let Some(serving) = self.coordinator.serving() else { return self.fail(error::not_leader()) };
+        let Some(serving) = self.coordinator.state.serving() else { return self.fail(error::not_leader()) };
         let settings = request.settings.unwrap_or_default();
         let (coordinator, stream) = (self.coordinator.clone(), self.stream.clone());
         let (tag, session, received) = (self.tag, self.session, self.received);
@@ -32,7 +32,7 @@ impl Call<'_> {
             }
             let call = Call { coordinator: &coordinator, stream: &stream, tag, session, received };
             let proposal = match coordinator.settings_command(&settings) {
-                _ if coordinator.serving() != Some(serving) => call.fail(error::not_leader()),
+                _ if coordinator.state.serving() != Some(serving) => call.fail(error::not_leader()),
                 // The turn ends when the proposal has an outcome, which drops this closure.
                 Ok(command) => call.command(Ok(command), move |reply| {
                     drop(turn);
@@ -41,7 +41,7 @@ impl Call<'_> {
                 Err(error) => call.fail(error),
             };
             // If the replica has stopped, the sink of the proposal sends an error to the client.
-            let _ = coordinator.replica.submit(proposal.into_iter().collect()).await;
+            let _ = coordinator.state.replica.submit(proposal.into_iter().collect()).await;
         });
         None
     }
@@ -60,7 +60,7 @@ impl Coordinator {
     /// One command, `SetLimits`, carries all settings except the cluster version. The version has its own command, because a
     /// node that doesn't support the new version must stop when it reaches this entry.
     fn settings_command(&self, set: &v1::Settings) -> Result<Command, v1::Error> {
-        let current = self.replica.read(Settings::of);
+        let current = self.state.replica.read(Settings::of);
         let wanted = current.clone().with(set);
         if set.cluster_version.is_some() {
             let version = wanted.version;

@@ -1,98 +1,14 @@
-//! Refuses requests that the caller has no right for, and notices when a caller loses its access.
-//!
-//! For a request that goes through the log, this check only avoids a useless entry, because the lock table checks the rights
-//! again when it applies the command. For reads and watches, this is the only check.
+//! Applies the checks of `state/authorize.rs` to the requests on a client stream.
 
-use palisade_core::access::{Caller, Denial};
 use palisade_core::ids::RequestNumber;
 use palisade_core::rights::Rights;
-use palisade_proto::convert::BadArgument;
-use palisade_proto::convert::access::{denied, unauthenticated};
+use palisade_proto::convert::access::unauthenticated;
 use palisade_proto::v1::{self, request::Op};
 
 use super::bind::hash_key;
-use super::{Call, ClientStream, Coordinator};
+use super::{Call, ClientStream};
 use crate::api::Access;
 use crate::error;
-
-/// A caller whose credential this node has verified.
-#[derive(Clone, Debug)]
-pub(crate) struct Authenticated {
-    pub(crate) caller: Caller,
-    /// The ID of the cluster key that issued the caller's access token. `None` if it sent none.
-    pub(crate) key_id: Option<String>,
-}
-
-impl Coordinator {
-    /// Returns the rights of a caller. It has none if its credential is no longer valid.
-    pub(crate) fn rights_of(&self, caller: &Caller) -> Rights {
-        self.replica.read(|table| table.rights_of(caller).cloned().unwrap_or_default())
-    }
-
-    /// Returns whether the credential of a caller is valid, as far as this node has applied the log.
-    pub(crate) fn accepts(&self, caller: &Caller) -> bool {
-        self.replica.read(|table| table.rights_of(caller).is_some())
-    }
-
-    /// Returns the right that the caller lacks, or `None` if the request is allowed. Fails if its credential or a name in the
-    /// request is invalid.
-    pub(crate) fn denial(&self, caller: &Caller, access: &Access<'_>) -> Result<Option<Denial>, v1::Error> {
-        self.replica.read(|table| {
-            let rights = table.rights_of(caller).ok_or_else(unauthenticated)?;
-            let Some((verb, locks)) = access.right() else { return Ok(None) };
-            let target = locks.first_denied(verb, rights, table).transpose().map_err(BadArgument::from)?;
-            Ok(target.map(|target| Denial {
-                principal: caller.principal.clone(),
-                verb,
-                target,
-                rights: rights.clone(),
-            }))
-        })
-    }
-
-    /// Fails if the caller lacks a right for an operation, and records the refusal.
-    pub(crate) fn allow(
-        &self,
-        caller: &Caller,
-        operation: &str,
-        access: &Access<'_>,
-    ) -> Result<(), v1::Error> {
-        let Some(denial) = self.denial(caller, access)? else { return Ok(()) };
-        self.metrics.permission_denials.inc();
-        self.replica.read(|table| self.audit.denied(caller, operation, &denial, table));
-        Err(denied(&denial))
-    }
-
-    /// Waits until the credential of a caller is no longer valid, and returns the error for it.
-    pub(crate) async fn revoked(&self, authenticated: &Authenticated) -> v1::Error {
-        self.access_lost(authenticated, "", &Access::Anyone).await
-    }
-
-    /// Waits until a caller may no longer continue a long operation, such as a watch, and returns the error for it. This
-    /// happens when it loses the right or its credential, or when the key that issued its access token is removed.
-    pub(crate) async fn access_lost(
-        &self,
-        authenticated: &Authenticated,
-        operation: &str,
-        access: &Access<'_>,
-    ) -> v1::Error {
-        let (mut principals, mut keys) = (self.access_changes.subscribe(), self.keyring.changes());
-        loop {
-            let is_trusted = |id| self.keyring.key().is_some_and(|key| key.key_ids().contains(id));
-            if !authenticated.key_id.as_ref().is_none_or(is_trusted) {
-                return unauthenticated();
-            }
-            if let Err(error) = self.allow(&authenticated.caller, operation, access) {
-                return error;
-            }
-            tokio::select! {
-                biased;
-                _ = principals.changed() => {}
-                Ok(()) = keys.changed() => {}
-            }
-        }
-    }
-}
 
 impl ClientStream {
     /// Returns the error for a request whose credential is no longer valid.
@@ -109,7 +25,7 @@ impl Call<'_> {
     /// Returns the caller's rights at the time of its request. Reads use them to omit the locks that the caller may not
     /// observe.
     pub(super) fn rights(&self) -> Rights {
-        self.coordinator.rights_of(&self.stream.caller)
+        self.coordinator.state.rights_of(&self.stream.caller)
     }
 
     /// Fails if the credential of the caller is no longer valid, or if it lacks a right for the request.
@@ -119,12 +35,12 @@ impl Call<'_> {
         operation: &str,
         access: &Access<'_>,
     ) -> Result<(), v1::Error> {
-        let (coordinator, caller) = (self.coordinator, &self.stream.caller);
-        match coordinator.denial(caller, access) {
+        let (state, caller) = (&self.coordinator.state, &self.stream.caller);
+        match state.denial(caller, access) {
             Ok(None) => Ok(()),
             Ok(Some(_)) if self.is_repeated_acquire(op) => Ok(()),
-            Err(_) if !coordinator.accepts(caller) => Err(self.stream.revoked_error()),
-            Ok(Some(_)) | Err(_) => coordinator.allow(caller, operation, access),
+            Err(_) if !state.accepts(caller) => Err(self.stream.revoked_error()),
+            Ok(Some(_)) | Err(_) => state.allow(caller, operation, access),
         }
     }
 
@@ -132,7 +48,7 @@ impl Call<'_> {
     /// the first attempt. The retry is allowed anyway, because otherwise the client could hold a lock without knowing it.
     fn is_repeated_acquire(&self, op: &Op) -> bool {
         let Op::Acquire(request) = op else { return false };
-        self.coordinator.replica.read(|table| {
+        self.coordinator.state.replica.read(|table| {
             let id = hash_key(&request.key).map_or(Some(self.session), |key| table.session_of_key(&key));
             id.and_then(|id| table.session(id)).is_some_and(|session| {
                 session.principal == self.stream.caller.principal

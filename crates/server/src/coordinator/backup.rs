@@ -89,8 +89,8 @@ impl Call<'_> {
     }
 
     pub(crate) fn restore(&self, request: &v1::RestoreRequest) -> Option<Proposal> {
-        let command = backup::restore(self.principal(), request, self.coordinator.wall_time());
-        let ClusterVersion(version) = self.coordinator.replica.read(|table| table.header().version);
+        let command = backup::restore(self.principal(), request, self.coordinator.state.wall_time());
+        let ClusterVersion(version) = self.coordinator.state.replica.read(|table| table.header().version);
         let ClusterVersion(needed) = ClusterVersion::HAS_JOB_TIMELINES;
         // A node with an earlier release would stop at this entry.
         if version < needed && matches!(&command, Ok(Command::Restore(restore)) if restore.has_jobs()) {

@@ -27,13 +27,13 @@ impl Coordinator {
         stream: &ClientStream,
         read: impl FnOnce(&LockTable) -> T,
     ) -> Result<T, v1::Error> {
-        self.replica.read(|table| {
-            let began = self.host.clock.now();
+        self.state.replica.read(|table| {
+            let began = self.state.host.clock.now();
             if !stream.share.has_time(began) {
                 return Err(error::overloaded());
             }
             let result = read(table);
-            stream.share.count_work(began, self.host.clock.now().since(began));
+            stream.share.count_work(began, self.state.host.clock.now().since(began));
             Ok(result)
         })
     }

@@ -84,7 +84,7 @@ impl PendingCheck {
             if let Err(why) = confirmed {
                 return self.answer(Err(error::not_confirmed(why)));
             }
-            let response = self.coordinator.replica.read(|table| respond(table, &items));
+            let response = self.coordinator.state.replica.read(|table| respond(table, &items));
             self.coordinator.count_results(&response);
             self.answer(Ok(response));
         }));
@@ -106,8 +106,8 @@ impl Coordinator {
     }
 
     fn recall_items(&self, requested: &[v1::HttpCheckItem]) -> Result<Recalled, v1::Error> {
-        let claims = expected::claims(requested, self.config.api_limits.check_items_max)?;
-        let keys = self.keyring.public_keys();
+        let claims = expected::claims(requested, self.state.config.api_limits.check_items_max)?;
+        let keys = self.state.keyring.public_keys();
         let recall = |(claim, requested)| Some(compare(self.recall(claim, &keys)?, requested));
         Ok(claims.into_iter().zip(requested).map(recall).collect())
     }
@@ -136,7 +136,7 @@ impl Coordinator {
         let uncached: Vec<usize> = (0..items.len()).filter(|at| items[*at].is_none()).collect();
         if !uncached.is_empty() {
             let texts = uncached.iter().map(|at| requested[*at].sequencer.clone()).collect();
-            let keys = self.keyring.public_keys();
+            let keys = self.state.keyring.public_keys();
             let results =
                 self.verifications.verify(texts, keys.clone()).await.ok_or_else(error::overloaded)?;
             for (at, result) in uncached.into_iter().zip(results) {
@@ -148,7 +148,7 @@ impl Coordinator {
 
     /// Returns the response if this node can give it without the leader, because each item is invalid or its hold has ended.
     pub(crate) fn check_without_leader(&self, items: &[CheckItem]) -> Option<v1::CheckResponse> {
-        let response = self.replica.read(|table| {
+        let response = self.state.replica.read(|table| {
             let applied = table.header().token_base.at(table.header().applied);
             let certain = items.iter().all(|item| match item {
                 // During a key rotation, the leader may already have a key that this node lacks.
@@ -165,7 +165,7 @@ impl Coordinator {
 
     fn count_results(&self, response: &v1::CheckResponse) {
         for result in &response.results {
-            self.metrics.sequencer_checked(result.state());
+            self.state.metrics.sequencer_checked(result.state());
         }
     }
 }

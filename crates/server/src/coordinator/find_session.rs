@@ -33,7 +33,7 @@ impl Call<'_> {
     /// commands fail with the reason. Returns `None` for an unknown key, and `refuse_unknown` then sends the response.
     pub(super) fn session_of_key(&self, key: &str) -> Result<Option<SessionId>, v1::Error> {
         let key = hash_key(key)?;
-        let found = self.coordinator.replica.read(|table| {
+        let found = self.coordinator.state.replica.read(|table| {
             if let Some(id) = table.session_of_key(&key) {
                 let is_own = table
                     .session(id)
@@ -53,7 +53,7 @@ impl Call<'_> {
             }
             Some((_, false)) => {
                 let caller = &self.stream.caller;
-                self.coordinator.audit.unauthenticated(
+                self.coordinator.state.audit.unauthenticated(
                     Some(&caller.principal),
                     caller.address,
                     "foreign_session",
@@ -70,7 +70,7 @@ impl Call<'_> {
     /// Like `session_of_key`, for a call that also names its session. A later session with the same key doesn't count.
     fn session_with_key(&self, id: SessionId, key: &str) -> Result<Option<SessionId>, v1::Error> {
         let (key, principal) = (hash_key(key)?, &self.stream.caller.principal);
-        let is_own = self.coordinator.replica.read(|table| match table.session(id) {
+        let is_own = self.coordinator.state.replica.read(|table| match table.session(id) {
             Some(live) => Some(live.key == key && live.principal == *principal),
             // Requests of an ended session only learn how it ended, so they need no proof.
             None => table.ended_session(id).map(|ended| ended.principal == *principal),
@@ -78,7 +78,7 @@ impl Call<'_> {
         match is_own {
             Some(true) => self.stream.bind(id),
             Some(false) => {
-                self.coordinator.metrics.unknown_session_keys.inc();
+                self.coordinator.state.metrics.unknown_session_keys.inc();
                 return Err(error::unauthenticated(
                     "the session has another secret, or belongs to another principal",
                 ));
@@ -96,12 +96,12 @@ impl Call<'_> {
         self.coordinator.leadership_checks.on_confirmed(Box::new(move |confirmed| {
             let error = match confirmed {
                 Err(why) => error::not_confirmed(why),
-                Ok(_) if coordinator.replica.read(&is_known) => {
+                Ok(_) if coordinator.state.replica.read(&is_known) => {
                     // This node has applied the session meanwhile. The error makes the client repeat its request.
                     error::not_leader()
                 }
                 Ok(_) => {
-                    coordinator.metrics.unknown_session_keys.inc();
+                    coordinator.state.metrics.unknown_session_keys.inc();
                     convert::refusal::session_unknown()
                 }
             };

@@ -82,7 +82,7 @@ impl Call<'_> {
             let answer = move |stream: &ClientStream, result| {
                 stream.answer(v1::Response { tag, session: 0, index, renewed: false, result: Some(result) });
             };
-            let replica = &coordinator.replica;
+            let replica = &coordinator.state.replica;
             if replica.read(is_slow) {
                 // The copy is cheap, because the table is copy-on-write.
                 let (copy, coordinator) = (replica.view(), coordinator.clone());

@@ -11,16 +11,15 @@ use crate::members::{MEMBERS_MAX, move_leader, remove_nodes};
 
 impl Call<'_> {
     pub(crate) fn remove_nodes(&self, request: &v1::RemoveNodesRequest) -> Option<Proposal> {
-        let (coordinator, names) = (self.coordinator.clone(), request.names.clone());
-        let change =
-            async move { remove_nodes(&coordinator, &names).await.map(response::Result::RemoveNodes) };
+        let (state, names) = (self.coordinator.state.clone(), request.names.clone());
+        let change = async move { remove_nodes(&state, &names).await.map(response::Result::RemoveNodes) };
         self.change_nodes("remove_nodes", &request.names, change)
     }
 
     pub(crate) fn move_leader(&self, request: &v1::MoveLeaderRequest) -> Option<Proposal> {
-        let (coordinator, leader) = (self.coordinator.clone(), request.name.clone());
+        let (state, leader) = (self.coordinator.state.clone(), request.name.clone());
         self.change_nodes("move_leader", std::slice::from_ref(&request.name), async move {
-            move_leader(&coordinator, &leader).await?;
+            move_leader(&state, &leader).await?;
             Ok(response::Result::MoveLeader(v1::MoveLeaderResponse { leader }))
         })
     }
@@ -42,13 +41,13 @@ impl Call<'_> {
         if let Some(bad) = names.iter().find_map(|name| NodeName::new(name).err()) {
             return self.fail(BadArgument::from(bad));
         }
-        let Some(serving) = self.coordinator.serving() else { return self.fail(error::not_leader()) };
-        self.coordinator.audit.node_change(&self.stream.caller, operation, &names.join(" "));
-        let (coordinator, stream, tag) = (self.coordinator.clone(), self.stream.clone(), self.tag);
+        let Some(serving) = self.coordinator.state.serving() else { return self.fail(error::not_leader()) };
+        self.coordinator.state.audit.node_change(&self.stream.caller, operation, &names.join(" "));
+        let (state, stream, tag) = (self.coordinator.state.clone(), self.stream.clone(), self.tag);
         tokio::spawn(async move {
             let result = tokio::select! {
                 result = change => result,
-                () = coordinator.stopped_serving(serving) => Err(error::outcome_unknown()),
+                () = state.stopped_serving(serving) => Err(error::outcome_unknown()),
             };
             let result = Some(result.unwrap_or_else(response::Result::Error));
             stream.answer(v1::Response { tag, session: 0, index: 0, renewed: false, result });

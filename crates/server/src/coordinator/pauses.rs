@@ -47,10 +47,10 @@ impl Coordinator {
         // `remaining_ms` has one value for each session, in the same order. Ignore it if it has a different length.
         let left =
             |at: usize| (report.remaining_ms.len() == renew.sessions.len()).then(|| report.remaining_ms[at]);
-        let now = self.host.clock.now();
+        let now = self.state.host.clock.now();
         // Keep the table locked, so that no session ends meanwhile. The health of a session is removed when the session ends,
         // so a report that is stored just after that would never be removed.
-        self.replica.read(|table| {
+        self.state.replica.read(|table| {
             let sessions = renew.sessions.iter().map(|id| SessionId(*id)).enumerate();
             let renewed = sessions.filter(|(_, session)| !not_renewed.contains(session));
             let live = renewed.filter_map(|(at, session)| {
@@ -58,7 +58,7 @@ impl Coordinator {
                 let working = working.contains(&session.0);
                 Some(SessionReport { session, ttl, working, left_ms: left(at) })
             });
-            self.leader.process_health.report(now, report, live, &self.metrics);
+            self.leader.process_health.report(now, report, live, &self.state.metrics);
         });
     }
 
@@ -74,7 +74,7 @@ impl Coordinator {
         }
         let listed: BTreeSet<&u64> = renew.sessions.iter().collect();
         let given_up = report.working.iter().filter(|id| !listed.contains(id)).map(|id| SessionId(*id));
-        self.replica.read(|table| {
+        self.state.replica.read(|table| {
             let ended = not_renewed.iter().copied().filter(|session| table.session(*session).is_none());
             given_up.chain(ended).take(LOSSES_PER_REPORT_MAX).collect()
         })
@@ -91,12 +91,14 @@ impl Coordinator {
         if health.has_reported_pause(session) {
             return false;
         }
-        let Some(ttl) = self.replica.read(|table| holder_ttl(table, stream, session)) else { return false };
+        let Some(ttl) = self.state.replica.read(|table| holder_ttl(table, stream, session)) else {
+            return false;
+        };
         let is_costly = pause >= ttl / COSTLY_FRACTION;
         if is_costly {
             health.add_loss(session, Some(pause));
-            self.metrics.holder_pause_losses.inc();
-            self.metrics.holder_pause_ratio.observe(pause.div_duration_f64(ttl));
+            self.state.metrics.holder_pause_losses.inc();
+            self.state.metrics.holder_pause_ratio.observe(pause.div_duration_f64(ttl));
         }
         is_costly
     }
@@ -118,10 +120,10 @@ impl Coordinator {
         if health.has_reported_loss(session) {
             return None;
         }
-        let (expired_at, loss) = self.replica.read(|table| expiry(table, stream, session))?;
+        let (expired_at, loss) = self.state.replica.read(|table| expiry(table, stream, session))?;
         health.add_loss(session, None);
         let ttl = Duration::from_millis(loss.ttl.0);
-        let since_expiry = Duration::from_micros(self.wall_time().0.saturating_sub(expired_at.0));
+        let since_expiry = Duration::from_micros(self.state.wall_time().0.saturating_sub(expired_at.0));
         Some((ttl - renew_after(ttl) + since_expiry).div_duration_f64(ttl))
     }
 }

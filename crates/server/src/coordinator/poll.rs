@@ -29,7 +29,7 @@ impl Call<'_> {
         if let Some(pause) = Coordinator::costly_pause_in(request)
             && coordinator.record_costly_pause(self.stream, self.session, pause)
         {
-            coordinator.metrics.holder_pause.observe(pause.as_secs_f64());
+            coordinator.state.metrics.holder_pause.observe(pause.as_secs_f64());
         }
         let news = coordinator.read_for(self.stream, |table| {
             coordinator.news_of(self.stream, table, self.session, request.after)
@@ -72,7 +72,7 @@ impl Coordinator {
                 grants.filter_map(|number| self.signed_grant(to, table, id, number, index)).collect();
             response.also_granted = numbers.map(|number| number.0).collect();
         }
-        if self.keyring.has_switched_within(Duration::from_millis(session.ttl.0)) {
+        if self.state.keyring.has_switched_within(Duration::from_millis(session.ttl.0)) {
             self.repeat_grants(to, table, id, session, &mut response);
         }
         let numbers = response.granted.iter().map(|grant| grant.number);
@@ -122,7 +122,8 @@ impl Coordinator {
         let held = signer::sequencers(table, AcquisitionId { session, number }).into_iter().next()?;
         let (token, slot) = (held.token.get(), held.slot.0);
         let unsigned = Unsigned { part: 0, sequencer: held };
-        let sequencer = self.keyring.key().map(|key| to.sign(key.signer(), unsigned)).unwrap_or_default();
+        let sequencer =
+            self.state.keyring.key().map(|key| to.sign(key.signer(), unsigned)).unwrap_or_default();
         Some(v1::BatchGrant { number: number.0, index, token, slot, sequencer })
     }
 }

@@ -27,7 +27,7 @@ impl Coordinator {
     ///
     /// The response doesn't depend on whether the lock is in use, so it reveals nothing about other clients.
     pub(crate) fn me(&self, caller: &Caller, request: &v1::MeRequest) -> v1::MeResponse {
-        let rights = self.rights_of(caller);
+        let rights = self.state.rights_of(caller);
         let is_allowed = |verb: &Verb| match request.lock.as_str() {
             "" => rights.for_any(*verb, "").is_some(),
             lock => rights.for_lock(*verb, lock).is_some(),
@@ -64,7 +64,7 @@ impl Call<'_> {
         command: impl FnOnce(Option<KeyId>) -> Result<ChangeAccess, BadArgument>,
         respond: fn(v1::AddPrincipalResponse) -> response::Result,
     ) -> Option<Proposal> {
-        let (config, keyring) = (&self.coordinator.config, &self.coordinator.keyring);
+        let (config, keyring) = (&self.coordinator.state.config, &self.coordinator.state.keyring);
         // Refuse this on an insecure node, where every caller is an admin. Anybody could otherwise create an access token that
         // still works after the cluster was secured.
         let Some(key) = keyring.key().filter(|_| !config.insecure) else {
@@ -92,7 +92,7 @@ impl Call<'_> {
     pub(crate) fn list_principals(&self, request: &v1::ListPrincipalsRequest) -> Option<Proposal> {
         let (after, own, is_admin) = (request.after.clone(), self.principal(), self.rights().is_admin());
         self.read(move |coordinator, table| {
-            let (now, last_seen) = (coordinator.host.clock.now(), coordinator.leader.last_seen.lock());
+            let (now, last_seen) = (coordinator.state.host.clock.now(), coordinator.leader.last_seen.lock());
             let mut listed = table
                 .accounts()
                 .iter()

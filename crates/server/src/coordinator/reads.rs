@@ -51,7 +51,7 @@ impl Call<'_> {
             Err(bad) => return self.fail(convert::BadArgument::from(bad)),
         };
         let rights = self.rights();
-        let is_large = self.coordinator.replica.read(|table| table.lock(&name).is_some_and(is_large));
+        let is_large = self.coordinator.state.replica.read(|table| table.lock(&name).is_some_and(is_large));
         let read = move |coordinator: &Coordinator, table: &LockTable| {
             response::Result::GetLock(v1::GetLockResponse {
                 lock: Some(coordinator.lock_view(table, &name, &rights)),
@@ -121,7 +121,9 @@ impl Call<'_> {
             Ok(wanted) => wanted,
             Err(bad) => return self.fail(bad),
         };
-        let Some(key) = self.coordinator.keyring.key() else { return self.fail(error::no_cluster_key()) };
+        let Some(key) = self.coordinator.state.keyring.key() else {
+            return self.fail(error::no_cluster_key());
+        };
         let found = self.coordinator.read_for(self.stream, |table| {
             // A client that never learned of its grant can't have written, so its lock needs no lock-delay. This response
             // reveals the grant, so from now on the lock-delay applies if the session expires.
@@ -151,7 +153,7 @@ impl Call<'_> {
 impl Coordinator {
     /// Returns a session as the API shows it, with what only the leader knows: its remaining lease and its process health.
     fn session_view(&self, id: SessionId, session: &Session) -> v1::Session {
-        let now = self.host.clock.now();
+        let now = self.state.host.clock.now();
         let deadline = self.leader.clock.lock().deadline(id);
         v1::Session {
             lease_remaining_ms: deadline.map_or(0, |at| millis(at.since(now))),
@@ -164,8 +166,8 @@ impl Coordinator {
     /// remaining time of leases and lock-delays.
     fn lock_view(&self, table: &LockTable, name: &LockName, rights: &Rights) -> v1::Lock {
         let mut view = crate::lock_view::limited(table, name);
-        let now = self.host.clock.now();
-        view.rejections = self.leader.rejections.of(name, self.wall_time());
+        let now = self.state.host.clock.now();
+        view.rejections = self.leader.rejections.of(name, self.state.wall_time());
         let clock = self.leader.clock.lock();
         for slot in &mut view.slots {
             if let Some(held) = &mut slot.held {
@@ -192,7 +194,7 @@ impl Coordinator {
         table: &LockTable,
         grant: &Grant,
     ) {
-        let Some(key) = self.keyring.key() else { return };
+        let Some(key) = self.state.keyring.key() else { return };
         for (position, (wire, part)) in wire.parts.iter_mut().zip(&grant.parts).enumerate() {
             if let Some(sequencer) = signer::sequencer(table, grant, part) {
                 wire.sequencer = to.sign(key.signer(), Unsigned { part: position, sequencer });

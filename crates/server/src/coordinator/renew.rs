@@ -23,10 +23,11 @@ use palisade_raft::{Outcome, Proposal, Sink};
 use parking_lot::Mutex;
 
 use super::reads::millis;
-use super::{Call, ClientStream, Coordinator, Serving};
+use super::{Call, ClientStream, Coordinator};
 use crate::error;
 use crate::leadership_checks::Urgency;
 use crate::lease::{PendingActivity, Proof};
+use crate::state::Serving;
 
 /// Maximum number of sessions in one keepalive.
 const SESSIONS_MAX: usize = 65_536;
@@ -80,6 +81,7 @@ impl Call<'_> {
         let (coordinator, session) = (self.coordinator, self.session);
         let unary = UnaryRenewal { tag: self.tag, session, number: 0, news_after: Some(request.after) };
         let is_working = coordinator
+            .state
             .replica
             .read(|table| table.session(session).is_some_and(|live| live.acquisitions.holds_any()));
         let health = v1::ProcessHealthReport {
@@ -103,7 +105,7 @@ impl Coordinator {
         renew: v1::RenewSessions,
         received: Moment,
     ) -> Vec<Proposal> {
-        self.metrics.request("keep_alive");
+        self.state.metrics.request("keep_alive");
         self.renew_for(stream, renew, received, None)
     }
 
@@ -125,11 +127,11 @@ impl Coordinator {
             );
             Vec::new()
         };
-        let Some(serving) = self.serving() else { return refuse(error::not_leader()) };
-        if !self.has_quorum() {
+        let Some(serving) = self.state.serving() else { return refuse(error::not_leader()) };
+        if !self.state.has_quorum() {
             return refuse(error::no_quorum());
         }
-        if !self.accepts(&stream.caller) {
+        if !self.state.accepts(&stream.caller) {
             return refuse(stream.revoked_error());
         }
         if renew.sessions.len() > SESSIONS_MAX {
@@ -145,7 +147,7 @@ impl Coordinator {
         // Without a report of the client's pauses, the metric uses the time by which the keepalive is late as an estimate.
         let unreported = request.filter(|_| renew.health.is_none());
         if let Some(late) = unreported.and_then(|unary| self.lateness(stream, unary.session, received)) {
-            self.metrics.holder_pause_ratio.observe(late);
+            self.state.metrics.holder_pause_ratio.observe(late);
         }
         let (short, long) = self.begin_renewals(stream, &renew, received);
         let entries = split_into_entries(long);
@@ -188,7 +190,7 @@ impl Coordinator {
         };
         let result = match renewed.error {
             Some(error) => Err(error),
-            None => self.replica.read(|table| {
+            None => self.state.replica.read(|table| {
                 let live = table.session(session).filter(|_| renewed.ended.is_empty());
                 // A session that is neither renewed nor ended is about to expire. `overloaded` makes the client repeat
                 // its request, and then it gets the reason.
@@ -268,7 +270,7 @@ impl Coordinator {
         if sessions.is_empty() {
             return Vec::new();
         }
-        self.replica.read(|table| {
+        self.state.replica.read(|table| {
             let ended = sessions.iter().map(|session| {
                 let how = table
                     .ended_session(*session)
@@ -295,7 +297,7 @@ impl Renewing {
     /// Returns an error if this node has stopped serving in the term in which the keepalive arrived. The lease timers that the
     /// keepalive was meant to extend are gone then.
     fn leadership_error(&self) -> Option<v1::Error> {
-        (self.coordinator.serving() != Some(self.serving)).then(error::not_leader)
+        (self.coordinator.state.serving() != Some(self.serving)).then(error::not_leader)
     }
 
     fn proposal(self: Arc<Self>, renewals: Renewals) -> Proposal {

@@ -52,7 +52,7 @@ impl Coordinator {
     ) {
         self.leader.last_seen.lock().insert(stream.caller.principal.clone(), received);
         if stream.has_many_new_sessions() {
-            self.replica.read(|table| stream.forget_ended_sessions(table));
+            self.state.replica.read(|table| stream.forget_ended_sessions(table));
         }
         let mut proposals = frame.renew.map_or_else(Vec::new, |renew| self.renew(stream, renew, received));
         proposals.reserve(frame.requests.len());
@@ -61,7 +61,7 @@ impl Coordinator {
         }
         if !proposals.is_empty() {
             // If the replica has stopped, the sink of each proposal sends an error to the client.
-            let _ = self.replica.submit(proposals).await;
+            let _ = self.state.replica.submit(proposals).await;
         }
     }
 
@@ -111,18 +111,19 @@ impl Call<'_> {
     /// Returns `None` if this node doesn't have the session. `refuse_unknown` then sends the response.
     fn check_request(&self, op: &Op) -> Result<Option<SessionId>, v1::Error> {
         let Self { coordinator, session, .. } = self;
-        if coordinator.serving().is_none() {
+        if coordinator.state.serving().is_none() {
             return Err(error::not_leader());
         }
         let operation = Operation::of(op);
-        let is_stalled = operation.stalled == WhileStalled::Refused && coordinator.vitals.is_stalled.get();
-        if is_stalled || !coordinator.has_quorum() {
+        let is_stalled =
+            operation.stalled == WhileStalled::Refused && coordinator.state.vitals.is_stalled.get();
+        if is_stalled || !coordinator.state.has_quorum() {
             return Err(error::no_quorum());
         }
-        coordinator.metrics.request(operation.name);
-        if !operation.load.is_accepted(coordinator.replica.load_level()) {
+        coordinator.state.metrics.request(operation.name);
+        if !operation.load.is_accepted(coordinator.state.replica.load_level()) {
             let error = error::overloaded();
-            coordinator.metrics.proposal_failed(&error.name);
+            coordinator.state.metrics.proposal_failed(&error.name);
             return Err(error);
         }
         self.check_access(op, operation.name, &operation.access)?;
@@ -135,8 +136,11 @@ impl Call<'_> {
 
     /// Like `open_session`, but it also accepts a retired key, as soon as all nodes know that command.
     pub(crate) fn reopen_session(&self, open: &v1::OpenSessionRequest) -> Option<Proposal> {
-        let is_known =
-            self.coordinator.replica.read(|table| table.header().version >= ClusterVersion::REOPENS_SESSIONS);
+        let is_known = self
+            .coordinator
+            .state
+            .replica
+            .read(|table| table.header().version >= ClusterVersion::REOPENS_SESSIONS);
         self.open_with(open, if is_known { Command::ReopenSession } else { Command::OpenSession })
     }
 
@@ -177,7 +181,8 @@ impl Call<'_> {
         if let Err(error) = self.count_slots(request) {
             return self.fail(error);
         }
-        let lock_delay = self.coordinator.replica.read(|table| table.header().limits.lock_delay_default);
+        let lock_delay =
+            self.coordinator.state.replica.read(|table| table.header().limits.lock_delay_default);
         let command = convert::lock::acquire(self.session, request, lock_delay).map(Command::Acquire);
         self.propose_for_session(command, convert::session::reply, request.want_sequencer)
     }
@@ -241,7 +246,7 @@ impl Call<'_> {
     /// Returns the error for a command whose session is expiring or has ended. If the expiry is proposed but not yet applied,
     /// the error is `OVERLOADED`, so that the client retries and then learns that the session has expired.
     fn expiry_error(&self, command: &Command) -> v1::Error {
-        let refusal: Option<Refusal> = self.coordinator.replica.read(|table| match command {
+        let refusal: Option<Refusal> = self.coordinator.state.replica.read(|table| match command {
             _ if table.session(self.session).is_some() => None,
             Command::Release(release) => {
                 let mut refusal = table.late_release(release);
@@ -296,12 +301,15 @@ impl Coordinator {
     /// committed counts too, because it is usually among the slowest.
     fn record_grant_latency(&self, received: Moment, outcome: &Outcome) {
         if !matches!(outcome, Outcome::Committed(Committed { reply: Reply::Refused(_), .. })) {
-            self.metrics.grant_latency.observe(self.host.clock.now().since(received).as_secs_f64());
+            self.state
+                .metrics
+                .grant_latency
+                .observe(self.state.host.clock.now().since(received).as_secs_f64());
         }
     }
 
     fn respond_failed(&self, stream: &ClientStream, pending: &PendingRequest, error: v1::Error) {
-        self.metrics.proposal_failed(&error.name);
+        self.state.metrics.proposal_failed(&error.name);
         stream.answer(error::response(pending.tag, pending.session.0, error));
     }
 
@@ -341,7 +349,7 @@ impl Coordinator {
         if let (response::Result::Acquire(wire), Reply::Granted(grant), true) =
             (&mut result, reply, pending.want_sequencer)
         {
-            self.replica.read(|table| self.add_sequencers(stream, wire, table, grant));
+            self.state.replica.read(|table| self.add_sequencers(stream, wire, table, grant));
         }
         stream.answer(v1::Response {
             tag: pending.tag,

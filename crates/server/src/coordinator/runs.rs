@@ -20,7 +20,7 @@ impl Call<'_> {
         let v1::ListRunsRequest { lock, limit, before } = request.clone();
         match watch::get_history(&v1::GetHistoryRequest { lock, limit, before }) {
             Ok(query) => self.read_list(move |node, table| {
-                response::Result::ListRuns(runs(table, &query, node.wall_time()))
+                response::Result::ListRuns(runs(table, &query, node.state.wall_time()))
             }),
             Err(bad) => self.fail(bad),
         }
@@ -30,7 +30,7 @@ impl Call<'_> {
         let rights = self.rights();
         match JobList::new(request) {
             Ok(list) => self.read_in_background(move |node, table| {
-                response::Result::ListJobs(jobs(table, &list, &rights, node.wall_time()))
+                response::Result::ListJobs(jobs(table, &list, &rights, node.state.wall_time()))
             }),
             Err(bad) => self.fail(bad),
         }

@@ -5,20 +5,18 @@
 use std::time::Duration;
 
 use super::hand_over::{Handovers, Unfit};
-use crate::coordinator::Coordinator;
 use crate::links;
+use crate::state::NodeState;
 
 const TICK: Duration = Duration::from_millis(500);
 
 /// Runs forever.
-pub(super) async fn run(coordinator: &Coordinator, handovers: &Handovers) {
+pub(super) async fn run(state: &NodeState, handovers: &Handovers) {
     loop {
         tokio::time::sleep(TICK).await;
-        let leadership = *coordinator.replica.leadership().borrow();
-        if leadership.leads
-            && links::majority_round_trip(coordinator) >= coordinator.config.timing.election_min
-        {
-            handovers.hand_over(coordinator, Unfit::Distant { term: leadership.term }).await;
+        let leadership = *state.replica.leadership().borrow();
+        if leadership.leads && links::majority_round_trip(state) >= state.config.timing.election_min {
+            handovers.hand_over(state, Unfit::Distant { term: leadership.term }).await;
         }
     }
 }

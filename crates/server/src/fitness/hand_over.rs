@@ -13,7 +13,7 @@ use palisade_host::Moment;
 use parking_lot::Mutex;
 
 use super::successors;
-use crate::coordinator::Coordinator;
+use crate::state::NodeState;
 
 /// The shortest time between two handovers of a node that is often paused. If the node is elected again during this time, it stays
 /// the leader even if it is slow.
@@ -60,15 +60,15 @@ pub(super) struct Handovers(Mutex<Record>);
 
 impl Handovers {
     /// Transfers the leadership, unless the limit for this reason is reached or no node could do better.
-    pub(super) async fn hand_over(&self, coordinator: &Coordinator, reason: Unfit) {
-        let clock = &coordinator.host.clock;
+    pub(super) async fn hand_over(&self, state: &NodeState, reason: Unfit) {
+        let clock = &state.host.clock;
         if !self.0.lock().allows(reason, clock.now()) {
             return;
         }
         let successors = match reason {
-            Unfit::Stuck { .. } => successors::electable(coordinator).await,
-            Unfit::Distant { .. } => successors::near_a_majority(coordinator).await,
-            Unfit::OftenPaused { .. } => successors::responsive(coordinator).await,
+            Unfit::Stuck { .. } => successors::electable(state).await,
+            Unfit::Distant { .. } => successors::near_a_majority(state).await,
+            Unfit::OftenPaused { .. } => successors::responsive(state).await,
         };
         if successors.is_empty() {
             // A stuck leader gets here four times a second, and `stall` has already warned.
@@ -83,10 +83,7 @@ impl Handovers {
         log_transfer(reason);
         self.0.lock().add(reason, clock.now());
         // If the successor lacks entries, it refuses. But this leader sends no more heartbeats, so an election follows.
-        coordinator
-            .replica
-            .transfer_leadership_to(successors, coordinator.replica.stretch(TRANSFER_WAIT))
-            .await;
+        state.replica.transfer_leadership_to(successors, state.replica.stretch(TRANSFER_WAIT)).await;
     }
 }
 

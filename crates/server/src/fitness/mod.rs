@@ -13,12 +13,12 @@ use std::sync::Arc;
 use self::hand_over::Handovers;
 use crate::coordinator::Coordinator;
 
-/// Runs forever.
+/// Runs forever. It needs the coordinator because a stalled leader fails its open requests.
 pub(crate) async fn run(coordinator: Arc<Coordinator>) {
     let handovers = Handovers::default();
     tokio::join!(
         stall::run(&coordinator, &handovers),
-        pauses::run(&coordinator, &handovers),
-        distance::run(&coordinator, &handovers)
+        pauses::run(&coordinator.state, &handovers),
+        distance::run(&coordinator.state, &handovers)
     );
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use palisade_host::PauseMeter;
 
 use super::hand_over::{Handovers, Unfit};
-use crate::coordinator::Coordinator;
+use crate::state::NodeState;
 
 /// The leader sleeps for this time, again and again, and measures how late it wakes up. A CPU quota usually stops a process for
 /// up to 100 ms at a time, so longer sleeps would hide such pauses.
@@ -18,30 +18,30 @@ const TICK: Duration = Duration::from_millis(25);
 const WINDOW: Duration = Duration::from_secs(10);
 
 /// Runs forever, but measures only while this node serves as the leader.
-pub(super) async fn run(coordinator: &Coordinator, handovers: &Handovers) {
+pub(super) async fn run(state: &NodeState, handovers: &Handovers) {
     loop {
-        let serving = coordinator.starts_serving().await;
+        let serving = state.starts_serving().await;
         tokio::select! {
             biased;
-            () = coordinator.stopped_serving(serving) => {}
-            () = monitor(coordinator, handovers) => {}
+            () = state.stopped_serving(serving) => {}
+            () = monitor(state, handovers) => {}
         }
     }
 }
 
-async fn monitor(coordinator: &Coordinator, handovers: &Handovers) {
+async fn monitor(state: &NodeState, handovers: &Handovers) {
     loop {
-        let lost = measure_lost_time(coordinator).await;
+        let lost = measure_lost_time(state).await;
         if is_too_slow(lost) {
             let lost_percent = lost.as_millis() * 100 / WINDOW.as_millis();
-            handovers.hand_over(coordinator, Unfit::OftenPaused { lost_percent }).await;
+            handovers.hand_over(state, Unfit::OftenPaused { lost_percent }).await;
         }
     }
 }
 
 /// Returns the time that this node lost within one [`WINDOW`], because it was suspended or got no CPU time.
-async fn measure_lost_time(coordinator: &Coordinator) -> Duration {
-    let clock = &coordinator.host.clock;
+async fn measure_lost_time(state: &NodeState) -> Duration {
+    let clock = &state.host.clock;
     let (start, mut meter, mut lost) = (clock.now(), PauseMeter::default(), Duration::ZERO);
     loop {
         let now = clock.now();

@@ -10,6 +10,7 @@ use palisade_raft::Role;
 
 use super::hand_over::{Handovers, Unfit};
 use crate::coordinator::Coordinator;
+use crate::state::NodeState;
 
 const TICK: Duration = Duration::from_millis(250);
 /// How long a node may wait for an entry, or a leader for its disk.
@@ -54,7 +55,7 @@ impl Slowness {
 
 /// Runs forever.
 pub(super) async fn run(coordinator: &Coordinator, handovers: &Handovers) {
-    let Coordinator { replica, vitals, .. } = coordinator;
+    let NodeState { config, replica, vitals, .. } = &*coordinator.state;
     let wait_max = replica.stretch(WAIT_MAX);
     let mut commit = Wait::default();
     let mut copy = Wait::default();
@@ -64,7 +65,7 @@ pub(super) async fn run(coordinator: &Coordinator, handovers: &Handovers) {
         tokio::time::sleep(TICK).await;
         let latest_flush = replica.latest_flush_within(FLUSH_AGE_MAX);
         // If the link alone is too slow, the disk isn't to blame.
-        let election_min = coordinator.config.timing.election_min;
+        let election_min = config.timing.election_min;
         let flush_max = election_min - vitals.links.lock().longest_round_trip().min(election_min / 2);
         let is_too_slow = slowness.tick(latest_flush.map(|took| took >= flush_max));
         let earlier_flush = *vitals.slow_flush.lock();
@@ -94,7 +95,7 @@ pub(super) async fn run(coordinator: &Coordinator, handovers: &Handovers) {
         let is_idle = vitals.storage.lock().is_only_probing(stored);
         let waits_for_disk = leads && !is_idle && replica.flush_pending_for() >= wait_max;
         if is_stalled || waits_for_disk {
-            handovers.hand_over(coordinator, Unfit::Stuck { term, waits_for_disk }).await;
+            handovers.hand_over(&coordinator.state, Unfit::Stuck { term, waits_for_disk }).await;
         }
     }
 }

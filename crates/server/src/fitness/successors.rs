@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use palisade_core::ids::NodeId;
 
-use crate::coordinator::Coordinator;
+use crate::state::NodeState;
 use crate::status;
 
 /// The number of status requests that show how evenly another node responds.
@@ -18,10 +18,9 @@ const DELAY_MAX: Duration = Duration::from_millis(25);
 
 /// Returns other voters that could be elected without this node. If there are none, it is better to stay the leader, which can
 /// still confirm keepalives.
-pub(super) async fn electable(coordinator: &Coordinator) -> Vec<NodeId> {
-    let (voters, limit) =
-        (coordinator.replica.membership().voters, coordinator.config.timing.election_timeout());
-    let followers = coordinator.replica.followers().into_iter();
+pub(super) async fn electable(state: &NodeState) -> Vec<NodeId> {
+    let (voters, limit) = (state.replica.membership().voters, state.config.timing.election_timeout());
+    let followers = state.replica.followers().into_iter();
     let responding: Vec<NodeId> = followers
         .filter(|(id, follower)| {
             voters.contains(id) && follower.silence.is_some_and(|silence| silence <= limit)
@@ -34,8 +33,8 @@ pub(super) async fn electable(coordinator: &Coordinator) -> Vec<NodeId> {
     }
     // A voter may only have lost its link to this node. Its votes count for those that still reach it.
     for follower in responding {
-        let reached = status::report_of(coordinator, follower).await.reached;
-        if is_majority(1 + reached.iter().filter(|id| **id != coordinator.node.0).count()) {
+        let reached = status::report_of(state, follower).await.reached;
+        if is_majority(1 + reached.iter().filter(|id| **id != state.node.0).count()) {
             return vec![follower];
         }
     }
@@ -44,28 +43,28 @@ pub(super) async fn electable(coordinator: &Coordinator) -> Vec<NodeId> {
 
 /// Returns the other voters whose links to a majority are fast enough. If all links are slow, it is better to stay the leader,
 /// which may still confirm keepalives.
-pub(super) async fn near_a_majority(coordinator: &Coordinator) -> Vec<NodeId> {
-    let voters = coordinator.replica.membership().voters;
-    let others = voters.iter().filter(|id| **id != coordinator.node);
+pub(super) async fn near_a_majority(state: &NodeState) -> Vec<NodeId> {
+    let voters = state.replica.membership().voters;
+    let others = voters.iter().filter(|id| **id != state.node);
     let checks = others.map(async |id| {
-        let near = status::report_of(coordinator, *id).await.near;
+        let near = status::report_of(state, *id).await.near;
         ((1 + near.len()) * 2 > voters.len()).then_some(*id)
     });
     join_all(checks).await.into_iter().flatten().collect()
 }
 
 /// Sends status requests to the other voters, and returns the voters that respond evenly.
-pub(super) async fn responsive(coordinator: &Coordinator) -> Vec<NodeId> {
-    let members = coordinator.replica.members().into_iter();
-    let others = members.filter(|(id, _, votes)| *votes && *id != coordinator.node);
-    let wait = coordinator.replica.stretch(PROBE_WAIT);
+pub(super) async fn responsive(state: &NodeState) -> Vec<NodeId> {
+    let members = state.replica.members().into_iter();
+    let others = members.filter(|(id, _, votes)| *votes && *id != state.node);
+    let wait = state.replica.stretch(PROBE_WAIT);
     let probes = others.map(async |(id, peer, _)| {
         let mut times = Vec::new();
         for _ in 0..PROBES {
-            let sent = coordinator.host.clock.now();
-            let response = status::of_peer(coordinator, id, &peer.peer_address);
+            let sent = state.host.clock.now();
+            let response = status::of_peer(state, id, &peer.peer_address);
             let responded = matches!(tokio::time::timeout(wait, response).await, Ok(Ok(_)));
-            times.push(responded.then(|| coordinator.host.clock.now().since(sent)));
+            times.push(responded.then(|| state.host.clock.now().since(sent)));
             tokio::time::sleep(PROBE_INTERVAL).await;
         }
         responds_evenly(&times).then_some(id)

@@ -19,7 +19,7 @@ use palisade_raft::PeerNode;
 
 use super::error::JoinError;
 use crate::config::ServerConfig;
-use crate::coordinator::Coordinator;
+use crate::state::NodeState;
 
 /// Maximum difference between the clocks of initial members, in microseconds. The latest clock determines the token base,
 /// which never changes. If that clock is far ahead, a cluster that replaces this one later could start with lower tokens.
@@ -39,20 +39,20 @@ pub(super) fn list(config: &ServerConfig) -> Vec<String> {
 /// Creates the cluster if all initial members have responded and this node's name sorts first. `responses` maps peer addresses to
 /// the responses of the nodes. The caller has checked that none of these nodes has data.
 pub(super) async fn attempt(
-    coordinator: &Coordinator,
+    state: &NodeState,
     responses: &BTreeMap<String, IdentifyResponse>,
 ) -> Result<(), JoinError> {
-    let config = &coordinator.config;
+    let config = &state.config;
     let nodes = initial_members(config, responses)?;
     let lowest = config.members.iter().map(|member| &member.name).min();
     if nodes.len() < config.members.len() || lowest != Some(&config.name) {
         return Ok(());
     }
-    let is_listening = coordinator.uptime() < config.timing.election_timeout();
+    let is_listening = state.uptime() < config.timing.election_timeout();
     if is_listening {
         return Ok(());
     }
-    check_clocks(&nodes, coordinator.keyring.key().as_ref().map(|key| key.created()))?;
+    check_clocks(&nodes, state.keyring.key().as_ref().map(|key| key.created()))?;
     let members = nodes.iter().map(|node| {
         let member = PeerNode {
             name: node.node_name.clone(),
@@ -63,7 +63,7 @@ pub(super) async fn attempt(
         };
         (NodeId(node.node_id), member)
     });
-    match coordinator.replica.bootstrap(members.collect()).await {
+    match state.replica.bootstrap(members.collect()).await {
         Ok(()) => tracing::info!(node = %config.name, cluster = %config.cluster, "created the cluster"),
         // This node has received data meanwhile, or its log has stopped.
         Err(why) => tracing::warn!(%why, "could not create the cluster"),

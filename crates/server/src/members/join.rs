@@ -23,7 +23,7 @@ use super::error::JoinError;
 use super::state_log::StateLog;
 use super::{bootstrap, incarnations};
 use crate::config::ServerConfig;
-use crate::coordinator::Coordinator;
+use crate::state::NodeState;
 use crate::vitals::Obstacle;
 
 /// After its start, a node waits at most this long for the responses of the others before it takes part in elections. The
@@ -65,40 +65,39 @@ pub(crate) fn prepare(config: &ServerConfig, replica: &Replica, client_address: 
 }
 
 /// Joins the cluster, and joins again after each loss of contact. Returns only if this node can't be a member.
-pub(crate) async fn stay_member(coordinator: &Coordinator) -> Result<Infallible, JoinError> {
+pub(crate) async fn stay_member(state: &NodeState) -> Result<Infallible, JoinError> {
     let end_pause = async {
-        sleep(coordinator.replica.stretch(VOTING_PAUSE_MAX)).await;
-        coordinator.replica.resume_voting();
+        sleep(state.replica.stretch(VOTING_PAUSE_MAX)).await;
+        state.replica.resume_voting();
         std::future::pending().await
     };
     tokio::select! {
         biased;
-        failed = run(coordinator) => failed,
+        failed = run(state) => failed,
         never = end_pause => never,
     }
 }
 
-async fn run(coordinator: &Coordinator) -> Result<Infallible, JoinError> {
-    let (replica, mut log) = (&coordinator.replica, StateLog::default());
+async fn run(state: &NodeState) -> Result<Infallible, JoinError> {
+    let (replica, mut log) = (&state.replica, StateLog::default());
     loop {
-        let survey = Survey::take(coordinator).await?;
+        let survey = Survey::take(state).await?;
         let surveyed = Instant::now();
         replica.resume_voting();
-        let obstacle =
-            if is_in_contact(coordinator) { None } else { try_to_join(coordinator, &survey).await? };
-        log.note_obstacle(coordinator, obstacle);
+        let obstacle = if is_in_contact(state) { None } else { try_to_join(state, &survey).await? };
+        log.note_obstacle(state, obstacle);
         loop {
             // Wait until there is a reason for another survey.
             sleep(if replica.is_pristine() { NEW_NODE_RETRY } else { CHECK_EVERY }).await;
-            log.note_role(coordinator);
-            if !is_in_contact(coordinator) {
+            log.note_role(state);
+            if !is_in_contact(state) {
                 break;
             }
-            log.note_obstacle(coordinator, None);
+            log.note_obstacle(state, None);
             // A stranger or a silent follower may be part of another incarnation, which a survey finds out. The survey also tells a
             // follower that has lost its data where its cluster is.
             if replica.credentials().stranger().is_some_and(|stranger| stranger.address.is_some())
-                && is_alone(coordinator)
+                && is_alone(state)
             {
                 break;
             }
@@ -111,8 +110,8 @@ async fn run(coordinator: &Coordinator) -> Result<Infallible, JoinError> {
     }
 }
 
-fn is_alone(coordinator: &Coordinator) -> bool {
-    coordinator.replica.membership().voters.len() <= 1
+fn is_alone(state: &NodeState) -> bool {
+    state.replica.membership().voters.len() <= 1
 }
 
 fn is_silent(silence: Option<Duration>) -> bool {
@@ -121,10 +120,10 @@ fn is_silent(silence: Option<Duration>) -> bool {
 
 /// Returns whether this node is a member with its current addresses, and has recently had a message from the leader. If this node
 /// leads, a majority must have responded recently.
-fn is_in_contact(coordinator: &Coordinator) -> bool {
-    let replica = &coordinator.replica;
-    let own = replica.describe(coordinator.node);
-    let is_recorded = replica.membership().nodes.get(&coordinator.node).is_some_and(|member| {
+fn is_in_contact(state: &NodeState) -> bool {
+    let replica = &state.replica;
+    let own = replica.describe(state.node);
+    let is_recorded = replica.membership().nodes.get(&state.node).is_some_and(|member| {
         member.peer_address == own.peer_address
             && member.client_address == own.client_address
             && !member.is_leaving
@@ -133,14 +132,14 @@ fn is_in_contact(coordinator: &Coordinator) -> bool {
 }
 
 /// Makes one attempt to join or to bootstrap the cluster. Returns what this node waits for, if anything.
-async fn try_to_join(coordinator: &Coordinator, survey: &Survey) -> Result<Option<Obstacle>, JoinError> {
+async fn try_to_join(state: &NodeState, survey: &Survey) -> Result<Option<Obstacle>, JoinError> {
     if let Some((address, leader)) = survey.leader() {
-        return ask_to_join(coordinator, address, leader).await;
+        return ask_to_join(state, address, leader).await;
     }
-    let (wait, fix) = match reason_not_to_bootstrap(coordinator, survey) {
+    let (wait, fix) = match reason_not_to_bootstrap(state, survey) {
         Some(reason) => reason,
         None => {
-            bootstrap::attempt(coordinator, &survey.responses).await?;
+            bootstrap::attempt(state, &survey.responses).await?;
             ("all initial members".to_owned(), START_ALL)
         }
     };
@@ -149,14 +148,14 @@ async fn try_to_join(coordinator: &Coordinator, survey: &Survey) -> Result<Optio
 }
 
 async fn ask_to_join(
-    coordinator: &Coordinator,
+    state: &NodeState,
     address: &str,
     leader: &IdentifyResponse,
 ) -> Result<Option<Obstacle>, JoinError> {
-    let call = call_join(coordinator, address, leader);
-    let why = match timeout(coordinator.replica.stretch(JOIN_WAIT), call).await {
+    let call = call_join(state, address, leader);
+    let why = match timeout(state.replica.stretch(JOIN_WAIT), call).await {
         Ok(Ok(JoinResponse { refusal })) if refusal.is_empty() => {
-            coordinator.replica.credentials().record_join();
+            state.replica.credentials().record_join();
             return Ok(None);
         }
         Ok(Ok(JoinResponse { refusal })) => return Err(JoinError::Refused(refusal)),
@@ -167,9 +166,9 @@ async fn ask_to_join(
 }
 
 /// Returns what this node waits for instead of creating a cluster, and what the admin can do. No node that it knows leads.
-fn reason_not_to_bootstrap(coordinator: &Coordinator, survey: &Survey) -> Option<(String, &'static str)> {
-    let (config, credentials) = (&coordinator.config, coordinator.replica.credentials());
-    if !coordinator.replica.is_pristine() {
+fn reason_not_to_bootstrap(state: &NodeState, survey: &Survey) -> Option<(String, &'static str)> {
+    let (config, credentials) = (&state.config, state.replica.credentials());
+    if !state.replica.is_pristine() {
         return Some(("a leader".to_owned(), START_MAJORITY));
     }
     if let Some(node) = survey.responses.values().find(|node| !node.pristine) {
@@ -192,12 +191,12 @@ fn reason_not_to_bootstrap(coordinator: &Coordinator, survey: &Survey) -> Option
 }
 
 async fn call_join(
-    coordinator: &Coordinator,
+    state: &NodeState,
     address: &str,
     leader: &IdentifyResponse,
 ) -> Result<JoinResponse, Status> {
-    let replica = &coordinator.replica;
-    let own = replica.describe(coordinator.node);
+    let replica = &state.replica;
+    let own = replica.describe(state.node);
     let mut request = Request::new(JoinRequest {
         name: own.node_name,
         peer_address: own.peer_address,
@@ -207,7 +206,7 @@ async fn call_join(
         release: palisade_raft::program_version().to_owned(),
     });
     if leader.node_id == own.node_id {
-        return admit(coordinator, coordinator.node, request.get_ref()).await;
+        return admit(state, state.node, request.get_ref()).await;
     }
     replica.credentials().stamp(request.metadata_mut(), NodeId(leader.node_id));
     let channel = palisade_host::channel(replica.net_to(Some(&leader.node_name)), address, JOIN_WAIT);
@@ -228,8 +227,8 @@ struct Survey {
 type Contacts = BTreeMap<String, Option<String>>;
 
 impl Survey {
-    async fn take(coordinator: &Coordinator) -> Result<Self, JoinError> {
-        let (config, replica) = (&coordinator.config, &coordinator.replica);
+    async fn take(state: &NodeState) -> Result<Self, JoinError> {
+        let (config, replica) = (&state.config, &state.replica);
         let mut contacts: Contacts = config.join.iter().map(|address| (address.clone(), None)).collect();
         contacts.extend(
             config.members.iter().map(|node| (node.peer_address.clone(), Some(node.name.to_string()))),
@@ -245,9 +244,9 @@ impl Survey {
         // lists for it really leads to this node.
         if !replica.is_pristine() {
             contacts.remove(config.peer_address());
-            survey.responses.insert(config.peer_address().to_owned(), replica.describe(coordinator.node));
+            survey.responses.insert(config.peer_address().to_owned(), replica.describe(state.node));
         }
-        survey.ask(coordinator, contacts.clone()).await?;
+        survey.ask(state, contacts.clone()).await?;
         // The leader may be a node that this one doesn't know yet.
         let leaders = survey
             .responses
@@ -259,20 +258,20 @@ impl Survey {
                 && !survey.responses.contains_key(address)
                 && contacts.get(address) != Some(name)
         });
-        survey.ask(coordinator, leaders).await?;
+        survey.ask(state, leaders).await?;
         Ok(survey)
     }
 
     /// Adds the responses of these nodes. Fails as soon as one shows that this node can't be a member.
-    async fn ask(&mut self, coordinator: &Coordinator, contacts: Contacts) -> Result<(), JoinError> {
+    async fn ask(&mut self, state: &NodeState, contacts: Contacts) -> Result<(), JoinError> {
         let calls = contacts.into_iter().map(|(address, name)| async move {
             Ok::<_, JoinError>(
-                match coordinator
+                match state
                     .replica
-                    .identify(name.as_deref(), &address, coordinator.replica.stretch(IDENTIFY_WAIT))
+                    .identify(name.as_deref(), &address, state.replica.stretch(IDENTIFY_WAIT))
                     .await
                 {
-                    Ok(node) if is_same_cluster(coordinator, &address, &node)? => Ok((address, node)),
+                    Ok(node) if is_same_cluster(state, &address, &node)? => Ok((address, node)),
                     Ok(_) => Err(format!("the node at {address} belongs to another cluster or incarnation")),
                     Err(why) => Err(why.to_string()),
                 },
@@ -296,12 +295,8 @@ impl Survey {
 }
 
 /// Returns whether `other` may belong to this node's cluster. Fails if this node's key or data doesn't fit that cluster.
-fn is_same_cluster(
-    coordinator: &Coordinator,
-    address: &str,
-    other: &IdentifyResponse,
-) -> Result<bool, JoinError> {
-    let (own, peer) = (coordinator.replica.describe(coordinator.node), other.node_name.clone());
+fn is_same_cluster(state: &NodeState, address: &str, other: &IdentifyResponse) -> Result<bool, JoinError> {
+    let (own, peer) = (state.replica.describe(state.node), other.node_name.clone());
     // During a rotation of the cluster key, two nodes may have only one of their keys in common.
     let shares_key = own.key_ids == other.key_ids || own.key_ids.iter().any(|id| other.key_ids.contains(id));
     if own.pristine && !shares_key {
@@ -310,14 +305,13 @@ fn is_same_cluster(
     // The token base is 0 before the bootstrap. It is the time of the bootstrap, so it also identifies the incarnation.
     let both_have_cluster = own.token_base != 0 && other.token_base != 0;
     if both_have_cluster && (&own.cluster_id, own.token_base) != (&other.cluster_id, other.token_base) {
-        let is_member =
-            coordinator.replica.membership().nodes.values().any(|node| node.peer_address == address);
-        incarnations::check(&own, is_in_contact(coordinator), is_member, other)?;
+        let is_member = state.replica.membership().nodes.values().any(|node| node.peer_address == address);
+        incarnations::check(&own, is_in_contact(state), is_member, other)?;
         return Ok(false);
     }
     // If `other` leads, `confirmed` is the last committed entry that this node has acknowledged to it. A shorter log means that
     // this node's disk is an old copy.
-    let end = coordinator.replica.log_end().0;
+    let end = state.replica.log_end().0;
     if end < other.confirmed {
         return Err(JoinError::OldDisk { end, confirmed: other.confirmed });
     }

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::bootstrap;
 use crate::config::ServerConfig;
-use crate::coordinator::Coordinator;
+use crate::state::NodeState;
 use crate::vitals::Obstacle;
 
 /// A shorter wait isn't logged, because it is normal at every start.
@@ -25,8 +25,8 @@ pub(super) struct StateLog {
 
 impl StateLog {
     /// Publishes why this node can't join, and logs it once the same reason has lasted. `None` means that nothing is in the way.
-    pub(super) fn note_obstacle(&mut self, coordinator: &Coordinator, obstacle: Option<Obstacle>) {
-        let before = std::mem::replace(&mut *coordinator.vitals.obstacle.lock(), obstacle.clone());
+    pub(super) fn note_obstacle(&mut self, state: &NodeState, obstacle: Option<Obstacle>) {
+        let before = std::mem::replace(&mut *state.vitals.obstacle.lock(), obstacle.clone());
         if before != obstacle {
             self.since = Some(Instant::now());
         } else if let Some(Obstacle { wait, fix }) = obstacle
@@ -37,12 +37,12 @@ impl StateLog {
     }
 
     /// Logs when this node becomes a learner or a voter. Also warns once if `--members` is outdated.
-    pub(super) fn note_role(&mut self, coordinator: &Coordinator) {
-        let (members, node) = (coordinator.replica.membership(), &coordinator.config.name);
-        if members.nodes.get(&coordinator.node).is_none_or(|member| member.is_leaving) {
+    pub(super) fn note_role(&mut self, state: &NodeState) {
+        let (members, node) = (state.replica.membership(), &state.config.name);
+        if members.nodes.get(&state.node).is_none_or(|member| member.is_leaving) {
             return;
         }
-        let votes = members.voters.contains(&coordinator.node);
+        let votes = members.voters.contains(&state.node);
         match (self.votes.replace(votes), votes) {
             (Some(false), true) => tracing::info!(%node, "this node votes now"),
             (None | Some(true), false) => {
@@ -50,7 +50,7 @@ impl StateLog {
             }
             (None | Some(true), true) | (Some(false), false) => {}
         }
-        if !self.has_warned_of_list && has_outgrown_list(&coordinator.config, &members) {
+        if !self.has_warned_of_list && has_outgrown_list(&state.config, &members) {
             self.has_warned_of_list = true;
             tracing::warn!(
                 "most voters are missing in --members, so the listed nodes would create a second cluster if they all lost their \

@@ -1,8 +1,8 @@
 //! Builds, runs and stops a node.
 //!
-//! `Node::start_with_storage` creates the parts in order: the listeners, the Raft replica, and the coordinator, which has the
-//! state that all tasks share. It then starts the servers for peers, clients and metrics. `Node::run_tasks` starts the background
-//! tasks. A task that finds a fatal problem reports a `Failure`, which `Node::failed` returns.
+//! `Node::start_with_storage` creates the parts in order: the listeners, the Raft replica, the state that all tasks share, and
+//! the coordinator. It then starts the servers for peers, clients and metrics. `Node::run_tasks` starts the background tasks. A
+//! task that finds a fatal problem reports a `Failure`, which `Node::failed` returns.
 
 mod servers;
 
@@ -32,14 +32,17 @@ use crate::links;
 use crate::listen::{bound_address, listen};
 use crate::loopback;
 use crate::members;
+use crate::metrics::Metrics;
 use crate::observer::ApplyObserver;
 use crate::overlaps;
 use crate::port;
+use crate::state::NodeState;
 use crate::state_check::StateCheck;
 use crate::status;
 use crate::storage::{self, NodeStorage};
 use crate::storage_checks;
 use crate::stream::{Intake, Router};
+use crate::tasks;
 use crate::trace;
 use crate::upgrade;
 use crate::watches::Watches;
@@ -57,8 +60,10 @@ const RELEASE_RETRY: Duration = Duration::from_millis(20);
 pub struct Node {
     client_address: SocketAddr,
     peer_address: SocketAddr,
+    state: Arc<NodeState>,
     coordinator: Arc<Coordinator>,
     router: Arc<Router>,
+    watches: Arc<Watches>,
     state_check: Arc<StateCheck>,
     tasks: JoinSet<()>,
     io_threads: Option<IoThreads>,
@@ -76,19 +81,28 @@ impl Node {
     /// process and the addresses stay the same. All streams end, and clients repeat their requests here or at another node.
     pub async fn start_again(self) -> Result<Self, NodeError> {
         let Self {
-            client_address, peer_address, coordinator, router, mut tasks, io_threads, listeners, ..
+            client_address,
+            peer_address,
+            state,
+            coordinator,
+            router,
+            watches,
+            mut tasks,
+            io_threads,
+            listeners,
+            ..
         } = self;
         router.end_all(&tonic::Status::unavailable("this node restarts; connect to another one"));
-        coordinator.watches.stop();
+        watches.stop();
         listeners.cancel();
-        coordinator.replica.shutdown().await;
+        state.replica.shutdown().await;
         tasks.shutdown().await;
-        let mut config = (*coordinator.config).clone();
+        let mut config = (*state.config).clone();
         config.listen = client_address.to_string();
         config.peer_listen = peer_address.to_string();
-        let (host, log_restarts) = (coordinator.host.clone(), coordinator.metrics.log_restarts.get() + 1);
+        let (host, log_restarts) = (state.host.clone(), state.metrics.log_restarts.get() + 1);
         // Close the data directory, so that the restarted node can open it.
-        drop((io_threads, coordinator, router));
+        drop((io_threads, state, coordinator, router, watches));
         let deadline = Instant::now() + RELEASE_WAIT;
         loop {
             match Self::open_and_start(config.clone(), host.clone(), log_restarts).await {
@@ -162,9 +176,9 @@ impl Node {
         )
         .await?;
         members::prepare(&config, &replica, advertised);
-        let coordinator =
-            Coordinator::new(config.clone(), host.clone(), node, replica, watches, audit, keyring);
-        coordinator.metrics.log_restarts.inc_by(log_restarts);
+        let state = NodeState::new(host.clone(), node, replica, Metrics::default(), audit, keyring);
+        let coordinator = Coordinator::new(state.clone());
+        state.metrics.log_restarts.inc_by(log_restarts);
         // The observer needs the coordinator, but had to be created before it: the coordinator needs the replica, and the replica
         // needs the observer. So the observer gets the coordinator only now.
         let _ = coordinator_slot.set(coordinator.clone());
@@ -174,8 +188,10 @@ impl Node {
         let mut node = Self {
             client_address,
             peer_address,
+            state,
             coordinator,
             router: Arc::new(Router::new(intake, io_threads.as_ref().map(|io| io.wakeups.clone()))),
+            watches,
             io_threads,
             state_check,
             tasks: take_frames.into_iter().collect(),
@@ -183,7 +199,7 @@ impl Node {
             failure,
         };
         node.serve_peers(peer_listener, failed.clone());
-        node.serve_clients(node.coordinator.drain.guard(client_listener), failed.clone())?;
+        node.serve_clients(node.state.drain.guard(client_listener), failed.clone())?;
         if let Some(address) = &config.metrics_listen {
             let listener = listen(&host, address).await?;
             node.serve_metrics(bound_address(address, listener.local_addr())?, listener, failed.clone());
@@ -193,41 +209,40 @@ impl Node {
     }
 
     fn run_tasks(&mut self, failed: FailureSender) {
-        let coordinator = &self.coordinator;
+        let (state, coordinator) = (&self.state, &self.coordinator);
         self.tasks.spawn(leadership::run_checks(coordinator.clone()));
-        self.tasks.spawn(coordinator.keyring.clone().follow_files(coordinator.host.clock.clone()));
+        self.tasks.spawn(state.keyring.clone().follow_files(state.host.clock.clone()));
         self.tasks.spawn(lease_proposer::run(coordinator.clone()));
         self.tasks.spawn(fitness::run(coordinator.clone()));
-        self.tasks.spawn(dns::run(coordinator.clone()));
-        self.tasks.spawn(links::run(coordinator.clone()));
-        self.tasks.spawn(links::keep_connected(coordinator.clone()));
-        self.tasks.spawn(storage_checks::run(coordinator.clone()));
-        self.tasks.spawn(coordinator.clone().record_reports());
-        self.tasks.spawn(upgrade::run(coordinator.clone(), self.router.clone()));
-        if !coordinator.config.insecure {
-            self.tasks.spawn(overlaps::run(coordinator.clone()));
+        self.tasks.spawn(dns::run(state.clone()));
+        self.tasks.spawn(links::run(state.clone()));
+        self.tasks.spawn(links::keep_connected(state.clone()));
+        self.tasks.spawn(storage_checks::run(state.clone()));
+        self.tasks.spawn(tasks::reports::run(state.clone(), coordinator.leader.rejections.clone()));
+        self.tasks.spawn(upgrade::run(state.clone(), self.router.clone()));
+        if !state.config.insecure {
+            self.tasks.spawn(overlaps::run(state.clone()));
         }
         if self.peer_address.ip().is_loopback() {
-            self.tasks.spawn(loopback::run(coordinator.clone(), self.peer_address));
+            self.tasks.spawn(loopback::run(state.clone(), self.peer_address));
         }
-        let audit = coordinator.audit.clone();
+        let audit = state.audit.clone();
         self.tasks.spawn(async move { audit.run().await });
-        self.tasks.spawn(coordinator.watches.clone().run());
+        self.tasks.spawn(self.watches.clone().run());
         self.tasks.spawn(leadership::run(coordinator.clone(), self.router.clone()));
-        let (join_coordinator, join_failed) = (coordinator.clone(), failed.clone());
+        let (join_state, join_failed) = (state.clone(), failed.clone());
         self.tasks.spawn(async move {
-            let Err(why) = members::stay_member(&join_coordinator).await;
+            let Err(why) = members::stay_member(&join_state).await;
             join_failed.send_replace(Some(Failure::Join(why)));
         });
-        self.tasks.spawn(members::manage_voters(coordinator.clone()));
-        let (check, check_coordinator, check_failed) =
-            (self.state_check.clone(), coordinator.clone(), failed.clone());
+        self.tasks.spawn(members::manage_voters(state.clone()));
+        let (check, check_state, check_failed) = (self.state_check.clone(), state.clone(), failed.clone());
         self.tasks.spawn(async move {
-            let failure = check.run(&check_coordinator.replica, check_coordinator.node).await;
-            storage::mark_as_different(&check_coordinator.config.storage, &failure);
+            let failure = check.run(&check_state.replica, check_state.node).await;
+            storage::mark_as_different(&check_state.config.storage, &failure);
             check_failed.send_replace(Some(failure));
         });
-        let mut replica_failure = coordinator.replica.failed();
+        let mut replica_failure = state.replica.failed();
         self.tasks.spawn(async move {
             while replica_failure.changed().await.is_ok() {
                 if let Some(why) = replica_failure.borrow().clone() {
@@ -248,27 +263,27 @@ impl Node {
     }
 
     pub fn id(&self) -> NodeId {
-        self.coordinator.node
+        self.state.node
     }
 
     /// Returns the node's Raft replica, for tests.
     pub fn replica(&self) -> &Replica {
-        &self.coordinator.replica
+        &self.state.replica
     }
 
     /// Returns whether the node keeps its data on disk, so that it can restart with it.
     pub(crate) fn is_on_disk(&self) -> bool {
-        matches!(self.coordinator.config.storage, Storage::Disk { .. })
+        matches!(self.state.config.storage, Storage::Disk { .. })
     }
 
     /// Returns whether the node reaches a leader and has caught up with it.
     pub fn is_ready(&self) -> bool {
-        status::readiness(&self.coordinator, &self.router).is_ok()
+        status::readiness(&self.state, &self.router).is_ok()
     }
 
     /// Returns whether this node is the leader and has begun to serve.
     pub fn serves(&self) -> bool {
-        self.coordinator.serving().is_some()
+        self.state.serving().is_some()
     }
 
     /// Waits until the node fails, and returns the reason.
@@ -285,25 +300,25 @@ impl Node {
 
     /// Stops the node: transfers the leadership, sends pending responses, and closes the listeners and then the log.
     pub async fn stop(mut self) {
-        self.coordinator.is_stopping.store(true, Ordering::Relaxed);
-        if self.serves() && self.coordinator.replica.membership().voters.len() > 1 {
-            let node = &self.coordinator.config.name;
-            let replica = &self.coordinator.replica;
+        self.state.is_stopping.store(true, Ordering::Relaxed);
+        if self.serves() && self.state.replica.membership().voters.len() > 1 {
+            let node = &self.state.config.name;
+            let replica = &self.state.replica;
             if replica.transfer_leadership(replica.stretch(TRANSFER_TIMEOUT)).await {
                 tracing::info!(%node, "transferred the leadership");
             } else {
                 tracing::warn!(%node, "could not transfer the leadership; the other nodes must elect a leader");
             }
         }
-        self.coordinator.drain.run().await;
+        self.state.drain.run().await;
         // Requests that are still open get their responses now.
         tokio::time::sleep(DRAIN_WAIT).await;
         self.router.end_all(&tonic::Status::unavailable("this node stops; connect to another one"));
-        self.coordinator.watches.stop();
+        self.watches.stop();
         self.listeners.cancel();
         // The clients receive the end of their streams now.
         tokio::time::sleep(DRAIN_WAIT).await;
-        self.coordinator.replica.shutdown().await;
+        self.state.replica.shutdown().await;
         self.tasks.shutdown().await;
     }
 }

@@ -15,6 +15,7 @@ use crate::api::{Api, compat, http};
 use crate::failure::{Failure, NodeError};
 use crate::forward::RelayService;
 use crate::port::{self, Protection};
+use crate::tasks::readiness;
 
 /// A connection to a client that died is detected within twice this time.
 const CLIENT_KEEPALIVE: Duration = Duration::from_secs(10);
@@ -27,14 +28,14 @@ impl Node {
         let relay = RelayServer::new(relay)
             .max_decoding_message_size(crate::forward::MESSAGE_BYTES_MAX)
             .max_encoding_message_size(crate::forward::MESSAGE_BYTES_MAX);
-        let server = palisade_host::server(self.coordinator.replica.stretch(PEER_KEEPALIVE))
+        let server = palisade_host::server(self.state.replica.stretch(PEER_KEEPALIVE))
             .layer(tower::util::MapRequestLayer::new(port::trust_peer))
-            .add_service(self.coordinator.replica.peer_server())
+            .add_service(self.state.replica.peer_server())
             .add_service(relay)
-            .add_service(self.state_check.server(self.coordinator.replica.clone()))
+            .add_service(self.state_check.server(self.state.replica.clone()))
             .serve_with_incoming_shutdown(
                 Incoming::at_most(port::PEER_CONNECTIONS_MAX, listener)
-                    .with_tls(self.coordinator.keyring.peer_port.clone()),
+                    .with_tls(self.state.keyring.peer_port.clone()),
                 self.listeners.clone().cancelled_owned(),
             );
         self.tasks.spawn(report_failure(server, failed, "peers"));
@@ -45,12 +46,12 @@ impl Node {
         listener: Box<dyn palisade_host::Listener>,
         failed: FailureSender,
     ) -> Result<(), NodeError> {
-        let api = Api::new(self.coordinator.clone(), self.router.clone());
+        let api = Api::new(self.coordinator.clone(), self.router.clone(), self.watches.clone());
         let health = tonic_health::server::HealthReporter::new();
         let grpc = api.grpc().map_err(|why| NodeError::Descriptors(why.to_string()))?;
         let grpc = grpc.add_service(GrpcHealth::server(health.clone())).into_axum_router();
         let routes = http::routes(grpc, &api, compat::add_calls);
-        let protection = Protection::new(&self.coordinator, self.client_address, http::error_format);
+        let protection = Protection::new(&self.state, self.client_address, http::error_format);
         let routes = compat::adapt(protection.clone().add_to(routes)).with_state(());
         let request_thread = self.io_threads.is_some().then(Handle::current);
         let entrance = Arc::new(Entrance { api: api.clone(), protection, routes, request_thread });
@@ -61,16 +62,16 @@ impl Node {
         let incoming = {
             // Accepted sockets belong to the runtime of the accept loop.
             let _entered = io.enter();
-            Incoming::at_most(self.coordinator.config.api_limits.connections_max, listener)
+            Incoming::at_most(self.state.config.api_limits.connections_max, listener)
         };
         let server = palisade_host::server_for_clients(CLIENT_KEEPALIVE).serve_with_incoming_shutdown(
             tower::service_fn(move |request| entrance.clone().serve(request)),
-            incoming.with_tls(self.coordinator.keyring.client_port.clone()),
+            incoming.with_tls(self.state.keyring.client_port.clone()),
             self.listeners.clone().cancelled_owned(),
         );
         self.tasks.spawn_on(report_failure(server, failed, "clients"), &io);
-        self.tasks.spawn(api.clone().catch_up_after_start());
-        self.tasks.spawn(api.report_health(health));
+        self.tasks.spawn(api.catch_up_after_start());
+        self.tasks.spawn(readiness::run(self.state.clone(), self.router.clone(), health));
         Ok(())
     }
 
@@ -80,10 +81,14 @@ impl Node {
         listener: Box<dyn palisade_host::Listener>,
         failed: FailureSender,
     ) {
-        let routes = http::metrics_routes(Api::new(self.coordinator.clone(), self.router.clone()));
+        let routes = http::metrics_routes(Api::new(
+            self.coordinator.clone(),
+            self.router.clone(),
+            self.watches.clone(),
+        ));
         let server = palisade_host::server_for_clients(CLIENT_KEEPALIVE)
             .add_routes(
-                compat::adapt(Protection::new(&self.coordinator, address, http::error_format).add_to(routes))
+                compat::adapt(Protection::new(&self.state, address, http::error_format).add_to(routes))
                     .into(),
             )
             .serve_with_incoming_shutdown(

@@ -31,9 +31,9 @@ use self::exchange::Exchange;
 use self::origin::Origins;
 use self::unread_body::BodyWatch;
 use crate::config::ServerConfig;
-use crate::coordinator::{Authenticated, Coordinator};
 use crate::error;
 use crate::shares::{Counted, Permit, Share};
+use crate::state::{Authenticated, NodeState};
 
 /// Maximum number of connections to the peer port. Each peer needs a few.
 pub(crate) const PEER_CONNECTIONS_MAX: usize = 128;
@@ -80,14 +80,10 @@ pub(crate) struct Protection {
 
 impl Protection {
     /// Creates the protection of the port at `address`.
-    pub(crate) fn new(
-        coordinator: &Coordinator,
-        address: SocketAddr,
-        error_format: ErrorFormat,
-    ) -> Arc<Self> {
-        let config = coordinator.config.clone();
+    pub(crate) fn new(state: &NodeState, address: SocketAddr, error_format: ErrorFormat) -> Arc<Self> {
+        let config = state.config.clone();
         let origins = Origins::new(&config, address);
-        Arc::new(Self { error_format, config, origins, strangers: coordinator.shares.of(None) })
+        Arc::new(Self { error_format, config, origins, strangers: state.shares.of(None) })
     }
 
     pub(crate) fn add_to(self: Arc<Self>, routes: Routes) -> Routes {
@@ -153,7 +149,7 @@ pub(crate) fn is_release(path: &str) -> bool {
 
 /// Counts a request and its connection against the share of an authenticated caller. Call it before the body is read.
 pub(crate) fn admit(
-    coordinator: &Arc<Coordinator>,
+    state: &Arc<NodeState>,
     authenticated: &Authenticated,
     request: &Request,
 ) -> Result<(), v1::Error> {
@@ -161,13 +157,13 @@ pub(crate) fn admit(
         return Err(error::internal("the port has no limits"));
     };
     let principal = &authenticated.caller.principal;
-    let (config, share) = (&coordinator.config, coordinator.shares.of(Some(principal)));
+    let (config, share) = (&state.config, state.shares.of(Some(principal)));
     let take = |counted, max, what| {
         share.take(counted, max).ok_or_else(|| error::share_used(principal, share.part_of(max), what))
     };
     if !exchange.connection.is_trusted() {
         let permit = take(Counted::Connection, config.api_limits.connections_max, "connections")?;
-        trust(coordinator.clone(), authenticated.clone(), exchange.connection.clone(), permit);
+        trust(state.clone(), authenticated.clone(), exchange.connection.clone(), permit);
     }
     let permit = match exchange.counted {
         Counted::Stream => take(Counted::Stream, config.api_limits.streams_max, "streams")?,
@@ -190,7 +186,7 @@ pub(crate) fn admit(
 /// against the principal's share. Otherwise a thief of the credential could keep idle connections open, and so lock out the
 /// principal's real clients.
 fn trust(
-    coordinator: Arc<Coordinator>,
+    state: Arc<NodeState>,
     authenticated: Authenticated,
     connection: Arc<ConnectionControl>,
     permit: Permit,
@@ -200,8 +196,8 @@ fn trust(
     tokio::spawn(closed.run_until_cancelled_owned(async move {
         tokio::select! {
             biased;
-            _ = coordinator.revoked(&authenticated) => connection.distrust(),
-            () = coordinator.drain.turn() => connection.close(),
+            _ = state.revoked(&authenticated) => connection.distrust(),
+            () = state.drain.turn() => connection.close(),
         }
     }));
 }

@@ -25,9 +25,10 @@ use super::intake::{Intake, Lane};
 use super::{ClientQueue, Deliver, StreamKind};
 use crate::api::Operation;
 use crate::coordinator::{ClientStream, Coordinator};
-use crate::dns::no_leader_error;
 use crate::error;
 use crate::io_threads::Wakeups;
+use crate::state::NodeState;
+use crate::state::dns::no_leader_error;
 
 /// The destination of the frames of clients.
 #[derive(Clone)]
@@ -43,11 +44,11 @@ pub(crate) enum Route {
 impl Route {
     /// Returns the client addresses of all members. A node without a leader returns none, because it may have been removed from
     /// the cluster.
-    fn members(&self, coordinator: &Coordinator) -> Vec<String> {
+    fn members(&self, state: &NodeState) -> Vec<String> {
         if matches!(self, Self::NoLeader) {
             return Vec::new();
         }
-        let addresses = coordinator.replica.members().into_iter().map(|(_, peer, _)| peer.client_address);
+        let addresses = state.replica.members().into_iter().map(|(_, peer, _)| peer.client_address);
         addresses.collect::<BTreeSet<_>>().into_iter().collect()
     }
 }
@@ -70,9 +71,9 @@ pub(crate) struct Router {
 
 impl Router {
     /// Returns whether this node can serve clients: there is a leader with a majority, and this node is it or reaches it.
-    pub(crate) fn reaches_leader(&self, coordinator: &Coordinator) -> bool {
+    pub(crate) fn reaches_leader(&self, state: &NodeState) -> bool {
         let leader = self.leader();
-        (leader.is_self || !leader.client_address.is_empty()) && coordinator.has_quorum()
+        (leader.is_self || !leader.client_address.is_empty()) && state.has_quorum()
     }
 
     pub(crate) fn new(intake: Option<Intake>, wakeups: Option<Arc<Wakeups>>) -> Self {
@@ -104,7 +105,7 @@ impl Router {
                 return;
             }
             let generation = current.leader.generation + 1;
-            let members = route.members(coordinator);
+            let members = route.members(&coordinator.state);
             *current = CurrentRoute { route, leader: v1::Leader { generation, members, ..leader } };
         }
         let streams: Vec<Arc<EdgeStream>> = self.streams.lock().values().filter_map(Weak::upgrade).collect();
@@ -115,10 +116,10 @@ impl Router {
 
     /// Sends the members' addresses to all clients if they have changed. The generation stays the same, so the clients don't have
     /// to bind their sessions again.
-    pub(crate) fn announce_members(&self, coordinator: &Coordinator) {
+    pub(crate) fn announce_members(&self, state: &NodeState) {
         {
             let mut current = self.current.write();
-            let members = current.route.members(coordinator);
+            let members = current.route.members(state);
             if members == current.leader.members {
                 return;
             }
@@ -143,8 +144,8 @@ impl Router {
         kind: StreamKind,
     ) -> Arc<EdgeStream> {
         let current = self.current.read();
-        let window = super::window(&coordinator.config.api_limits);
-        let share = coordinator.shares.of(Some(&caller.principal));
+        let window = super::window(&coordinator.state.config.api_limits);
+        let share = coordinator.state.shares.of(Some(&caller.principal));
         let stream = Arc::new(EdgeStream {
             id: self.next_stream.fetch_add(1, Ordering::Relaxed),
             queue: Arc::new(ClientQueue::new(window, share, self.wakeups.clone())),
@@ -223,7 +224,7 @@ impl EdgeStream {
             let new = matches!(current.route, Route::Local).then(|| {
                 let to: Arc<dyn Deliver> = self.queue.clone();
                 let client_stream =
-                    ClientStream::new(&coordinator.shares, to, self.caller.clone(), self.kind);
+                    ClientStream::new(&coordinator.state.shares, to, self.caller.clone(), self.kind);
                 coordinator.attach(&client_stream);
                 client_stream
             });
@@ -242,7 +243,7 @@ impl EdgeStream {
     /// Handles a frame from the client. An error means that the client broke the limits of its stream, which ends with
     /// this status.
     pub(crate) async fn frame(&self, mut frame: ClientFrame) -> Result<(), tonic::Status> {
-        let limits = &self.coordinator.config.api_limits;
+        let limits = &self.coordinator.state.config.api_limits;
         if frame.requests.len() > limits.frame_requests_max {
             let text = format!(
                 "a frame can have at most {1} requests, but this one has {0}",
@@ -271,7 +272,7 @@ impl EdgeStream {
         }
         match route {
             Route::NoLeader => {
-                let error = no_leader_error(&self.coordinator);
+                let error = no_leader_error(&self.coordinator.state);
                 self.refuse(frame.requests, &error);
                 if let Some(renew) = frame.renew {
                     let error = Some(error);
@@ -309,7 +310,7 @@ impl EdgeStream {
         match &self.router.intake {
             Some(intake) => intake.send(&self.lane, stream, frame).await,
             // On one thread, the queue would only cost throughput.
-            None => self.coordinator.handle(&stream, frame, self.coordinator.host.clock.now()).await,
+            None => self.coordinator.handle(&stream, frame, self.coordinator.state.host.clock.now()).await,
         }
     }
 
@@ -344,7 +345,7 @@ impl EdgeStream {
 
     /// Counts new requests. Fails if the client now has too many unanswered ones.
     fn count_requests(&self, requests: usize) -> Result<(), tonic::Status> {
-        let window = self.coordinator.config.api_limits.stream_requests_max as usize;
+        let window = self.coordinator.state.config.api_limits.stream_requests_max as usize;
         let answered = self.queue.take_answered();
         let count = |before: usize| before.saturating_sub(answered) + requests;
         let now = count(self.unanswered.update(Ordering::Relaxed, Ordering::Relaxed, count));

@@ -137,7 +137,7 @@ impl Arrival {
         if stream.is_closed() {
             return;
         }
-        let received = coordinator.host.clock.now();
+        let received = coordinator.state.host.clock.now();
         tokio::select! {
             biased;
             () = coordinator.handle(&stream, frame, received) => {}

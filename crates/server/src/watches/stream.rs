@@ -24,9 +24,9 @@ use super::frames::{Frames, Unsent};
 use super::log::{EntryEvents, TooOld};
 use super::spread::{BufferClosed, Item, Watcher};
 use super::stream_format::{ENTRY_BYTES_MAX, StreamFormat};
-use crate::coordinator::{Authenticated, Coordinator};
 use crate::error;
 use crate::shares::{Buffered, Share};
+use crate::state::{Authenticated, NodeState};
 use crate::stream::Router;
 
 /// Maximum number of messages that wait for the transport.
@@ -51,25 +51,25 @@ const LOCKS_WITHOUT_YIELD: usize = 1_024;
 
 /// Opens a watch.
 pub(crate) fn open<T: StreamFormat>(
-    coordinator: &Arc<Coordinator>,
+    watches: &Arc<Watches>,
+    state: &Arc<NodeState>,
     router: &Arc<Router>,
     authenticated: Authenticated,
     filter: Filter,
     from: From,
 ) -> Result<Frames<T::Message>, v1::Error> {
-    let watches = coordinator.watches.clone();
     let Ok(permit) = watches.streams.clone().try_acquire_owned() else {
         return Err(error::watches_full(watches.limits.streams_max));
     };
     let (out, messages) = mpsc::channel(MESSAGES_MAX);
     let end = Arc::new(OnceLock::new());
     let frames = Frames::new(messages, end.clone());
-    let (coordinator, router) = (coordinator.clone(), router.clone());
-    let (caller, rights) = (authenticated.caller.clone(), coordinator.rights_of(&authenticated.caller));
+    let (state, router) = (state.clone(), router.clone());
+    let (caller, rights) = (authenticated.caller.clone(), state.rights_of(&authenticated.caller));
     let stream = Stream::<T> {
-        share: coordinator.shares.of(Some(&caller.principal)),
-        watches,
-        coordinator,
+        share: state.shares.of(Some(&caller.principal)),
+        watches: watches.clone(),
+        state,
         router,
         caller,
         rights,
@@ -95,7 +95,7 @@ struct NeedsSnapshot(Reason);
 
 struct Stream<T: StreamFormat> {
     watches: Arc<Watches>,
-    coordinator: Arc<Coordinator>,
+    state: Arc<NodeState>,
     router: Arc<Router>,
     caller: Caller,
     share: Arc<Share>,
@@ -111,11 +111,11 @@ struct Stream<T: StreamFormat> {
 impl<T: StreamFormat> Stream<T> {
     async fn run(mut self, authenticated: Authenticated, from: From, end: Arc<OnceLock<Status>>) {
         let (stopped, out) = (self.watches.stopped.clone(), self.out.clone());
-        let (coordinator, filter) = (self.coordinator.clone(), self.filter.clone());
+        let (state, filter) = (self.state.clone(), self.filter.clone());
         let access = T::access(&filter);
         let ended = tokio::select! {
             biased;
-            error = coordinator.access_lost(&authenticated, T::NAME, &access) => End::Error(error),
+            error = state.access_lost(&authenticated, T::NAME, &access) => End::Error(error),
             ended = self.watch(from) => ended,
             () = out.closed() => End::ClientGone,
             // This node stops. The error makes the client continue at another node.
@@ -123,7 +123,7 @@ impl<T: StreamFormat> Stream<T> {
         };
         if let End::Error(error) = ended {
             if error.name == ErrorName::WatchTooSlow.as_str() {
-                self.coordinator.metrics.watch_streams_dropped.inc();
+                self.state.metrics.watch_streams_dropped.inc();
             }
             let _ = end.set(error::status(&error));
         }
@@ -222,7 +222,7 @@ impl<T: StreamFormat> Stream<T> {
                 () = watcher.changed() => false,
                 _ = progress.tick() => true,
             };
-            if self.coordinator.rights_of(&self.caller) != self.rights {
+            if self.state.rights_of(&self.caller) != self.rights {
                 return Ok(NeedsSnapshot(Reason::Rights));
             }
             // Read this before the buffer, so that the buffer has all events up to this index.
@@ -272,7 +272,7 @@ impl<T: StreamFormat> Stream<T> {
     }
 
     fn has_leader(&self) -> bool {
-        self.router.reaches_leader(&self.coordinator)
+        self.router.reaches_leader(&self.state)
     }
 
     /// Sends the events of these entries that match the filter and weren't sent before. If the events of an entry are too large
@@ -281,7 +281,7 @@ impl<T: StreamFormat> Stream<T> {
         let mut rest = &entries[entries.partition_point(|entry| entry.index <= self.position)..];
         let mut resync = None;
         while !rest.is_empty() && resync.is_none() {
-            let rights = self.coordinator.rights_of(&self.caller);
+            let rights = self.state.rights_of(&self.caller);
             let (mut selected, mut bytes) = (Vec::new(), 0);
             while bytes < MESSAGE_BYTES
                 && let Some(entry) = rest.split_off_first()
@@ -328,7 +328,7 @@ impl<T: StreamFormat> Stream<T> {
     /// Sends a snapshot, from which the watch then continues. If the client didn't request it, the reason is sent first.
     async fn send_current_state(&mut self, reason: Reason) -> Result<(), End> {
         if reason != Reason::Unspecified {
-            self.coordinator.metrics.watch_resyncs.inc();
+            self.state.metrics.watch_resyncs.inc();
             self.send(T::resync_message(reason)).await?;
         }
         let (share, snapshots) = (self.share.clone(), self.watches.snapshots.clone());
@@ -336,8 +336,8 @@ impl<T: StreamFormat> Stream<T> {
         let Ok((_turn, Ok(_permit))) = tokio::time::timeout(SEND_TIMEOUT, waiting).await else {
             return Err(End::Error(error::overloaded()));
         };
-        let table = self.coordinator.replica.view();
-        self.rights = self.coordinator.rights_of(&self.caller);
+        let table = self.state.replica.view();
+        self.rights = self.state.rights_of(&self.caller);
         if let Filter::Lock(lock) = &self.filter {
             // `table.locks()` has no free locks, but the state of a free lock still includes its previous holder.
             let lock = lock.clone();

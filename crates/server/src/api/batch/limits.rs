@@ -24,7 +24,7 @@ pub(in crate::api) async fn read_body(
     headers: &HeaderMap,
     body: Body,
 ) -> Result<Bytes, v1::Error> {
-    let max = api.coordinator.config.api_limits.body_bytes_max;
+    let max = api.state.config.api_limits.body_bytes_max;
     let bytes = input::read_longer_body(api, headers, body, RELEASES_BYTES_MAX).await?;
     if bytes.len() <= max {
         return Ok(bytes);

@@ -54,7 +54,7 @@ async fn send(
     response: &mut v1::BatchResponse,
 ) -> Result<(), v1::Error> {
     // An operator may have lowered this limit below the size of a batch.
-    let frame_max = stream::window(&api.coordinator.config.api_limits) as usize;
+    let frame_max = stream::window(&api.state.config.api_limits) as usize;
     let mut rest = operations.into_iter();
     while rest.len() > 0 {
         let frame: Vec<Op> = rest.by_ref().take(frame_max).collect();

@@ -81,7 +81,7 @@ impl Call {
         if session == 0 {
             return Err(refusal::session_unknown());
         }
-        let is_of_root = self.api.coordinator.replica.read(|table| {
+        let is_of_root = self.api.state.replica.read(|table| {
             let live = table.session(SessionId(session)).map(|live| &live.principal);
             let ended = || table.ended_session(SessionId(session)).map(|ended| &ended.principal);
             live.or_else(ended).is_some_and(|owner| owner.as_str() == Principal::ROOT)
@@ -97,7 +97,7 @@ impl Call {
         }
         let secret = self.fields.optional("secret")?.unwrap_or_else(|| {
             let mut bytes = vec![0; 32];
-            self.api.coordinator.host.entropy.fill(&mut bytes);
+            self.api.state.host.entropy.fill(&mut bytes);
             Secret(bytes)
         });
         let (ttl_ms, client) = (self.fields.or_default("ttl_ms")?, self.fields.or_default("client")?);

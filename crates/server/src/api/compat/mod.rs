@@ -26,8 +26,8 @@ use super::authenticate::authenticated;
 use super::document::{JSON, add_error_headers, document};
 use super::table::LeaderRequest;
 use super::{Api, http};
-use crate::coordinator::Authenticated;
 use crate::port::CountAs;
+use crate::state::Authenticated;
 
 /// All paths below `/v1/`, except `watch`, which today's API has as well.
 const PATHS: &str = "sessions sessions/open sessions/keepalive sessions/close locks locks/who locks/acquire locks/release \

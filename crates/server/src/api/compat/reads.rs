@@ -13,7 +13,7 @@ use crate::error;
 impl Call {
     /// Runs a request for a list. As in today's API, each principal has only one at a time, because writing its JSON takes long.
     async fn list<R: LeaderRequest>(&self, request: R, write: impl FnOnce(&R::Response) -> Value) -> Answer {
-        let share = self.api.coordinator.shares.of(Some(&self.authenticated.caller.principal));
+        let share = self.api.state.shares.of(Some(&self.authenticated.caller.principal));
         let _turn = share.json_list.lock().await;
         ok(&write(&self.run(request).await?))
     }

@@ -28,8 +28,8 @@ use self::patch::{Patch, PatchType};
 use self::sender::Sender;
 use super::document::{JSON, document};
 use super::{Api, input};
-use crate::coordinator::Authenticated;
 use crate::error;
+use crate::state::Authenticated;
 
 pub(super) fn routes() -> Routes<Api> {
     let paths = ["/api", "/api/", "/api/{*rest}", "/apis", "/apis/", "/apis/{*rest}"];
@@ -66,7 +66,7 @@ async fn route(api: &Api, caller: &Caller, request: Request) -> Result<Response,
         }
     };
     let page = read_query(&head)?;
-    let sender = Sender::of(&head, &api.coordinator.config.name)?;
+    let sender = Sender::of(&head, &api.state.config.name)?;
     let leases = Leases { api, caller, headers: &head.headers, sender };
     match (&head.method, namespace, name) {
         (_, _, None) if is_read => leases.list(namespace, page).await,
@@ -161,7 +161,7 @@ impl Leases<'_> {
 
     async fn list(&self, namespace: Option<&str>, page: v1::ListLocksRequest) -> Result<Response, Status> {
         // As for `/v1/list_locks`, converting many pages at once would delay Raft's heartbeats.
-        let share = self.api.coordinator.shares.of(Some(&self.caller.principal));
+        let share = self.api.state.shares.of(Some(&self.caller.principal));
         let _turn = share.json_list.lock().await;
         let request = v1::ListLocksRequest { prefix: lease::prefix(namespace)?, ..page };
         let list = self.api.call(self.caller, request).await?;
@@ -194,7 +194,7 @@ impl Leases<'_> {
     }
 
     fn now_us(&self) -> u64 {
-        self.api.coordinator.host.clock.wall_micros()
+        self.api.state.host.clock.wall_micros()
     }
 
     /// kubectl shows the holder only if the server sends a table.

@@ -136,7 +136,7 @@ impl Leases<'_> {
         let identity = wanted.identity().to_owned();
         ClientName::new(&identity).map_err(|why| Status::invalid(format!("holderIdentity: {why}")))?;
         let mut random = [0; 16];
-        self.api.coordinator.host.entropy.fill(&mut random);
+        self.api.state.host.entropy.fill(&mut random);
         let notes = Notes {
             key: format!("{:032x}", u128::from_le_bytes(random)),
             seconds: seconds_of(wanted)?,

@@ -10,12 +10,12 @@ use palisade_core::signed_floor::FloorStatement;
 use palisade_proto::convert::BadArgument;
 use palisade_proto::v1;
 
-use super::Coordinator;
+use super::Api;
 use crate::error;
 
-impl Coordinator {
+impl Api {
     /// Returns the signed floor of a slot. Waits until this node has applied the requested log index.
-    pub(crate) async fn signed_floor(
+    pub(super) async fn signed_floor(
         &self,
         request: &v1::GetFloorRequest,
     ) -> Result<v1::GetFloorResponse, v1::Error> {
@@ -23,10 +23,11 @@ impl Coordinator {
         if !self.watches.caught_up(request.index).await {
             return Err(error::behind());
         }
-        let key = self.keyring.key().ok_or_else(error::no_cluster_key)?;
+        let key = self.state.keyring.key().ok_or_else(error::no_cluster_key)?;
         // Signing a floor counts against the same limit as verifying a sequencer.
-        let Ok(_permit) = self.verifying.try_acquire() else { return Err(error::overloaded()) };
+        let Ok(_permit) = self.coordinator.verifying.try_acquire() else { return Err(error::overloaded()) };
         let (identity, floor) = self
+            .state
             .replica
             .read(|table| (table.header().identity.clone(), floor_of(table, &lock, Slot(request.slot))));
         let Some(identity) = identity else { return Err(error::behind()) };

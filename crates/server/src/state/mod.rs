@@ -1,0 +1,113 @@
+//! The state that every node has, whether it leads or follows. Background tasks and request handlers share one [`NodeState`].
+//!
+//! It handles no request and starts no task. What only the leader's requests need, such as the lease clock, is in `coordinator`.
+
+mod authorize;
+pub(crate) mod dns;
+mod serving;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use palisade_core::ids::{LogIndex, NodeId, WallTime};
+use palisade_host::{Host, Moment};
+use palisade_raft::{PeerNode, Replica};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+pub(crate) use self::authorize::Authenticated;
+pub(crate) use self::serving::Serving;
+use crate::audit::Audit;
+use crate::config::ServerConfig;
+use crate::drain::Drain;
+use crate::keyring::Keyring;
+use crate::members::Progress;
+use crate::metrics::Metrics;
+use crate::shares::Shares;
+use crate::vitals::Vitals;
+
+/// The state that all requests and tasks of a node share.
+///
+/// Lock order: first the lock table (`replica.read`, and the whole apply loop), then the coordinator's lease clock, then any other
+/// mutex. Never await anything while one of them is locked, except for the async mutexes such as `version_turn`.
+pub(crate) struct NodeState {
+    pub(crate) config: Arc<ServerConfig>,
+    pub(crate) host: Host,
+    pub(crate) node: NodeId,
+    pub(crate) replica: Replica,
+    /// A random number that identifies this process in its `LeaderReady` entry. A leader that restarts within its term has lost
+    /// its lease timers, and the new number makes it count as a new leader.
+    pub(crate) nonce: u64,
+    pub(crate) metrics: Metrics,
+    pub(crate) keyring: Arc<Keyring>,
+    pub(crate) audit: Arc<Audit>,
+    /// Notified when credentials or rights may have changed.
+    pub(crate) access_changes: watch::Sender<()>,
+    /// True once this process has caught up with a leader. Until then, it can't know which credentials are revoked.
+    pub(crate) has_caught_up: AtomicBool,
+    /// True once the node has begun to stop.
+    pub(crate) is_stopping: AtomicBool,
+    /// When this node last reached a leader with a majority. `None` if it hasn't since its start.
+    pub(crate) last_quorum: Mutex<Option<Moment>>,
+    pub(crate) shares: Shares,
+    pub(crate) vitals: Vitals,
+    pub(crate) drain: Drain,
+    /// Which members keep up with the log. It starts over whenever this node begins to serve as the leader.
+    pub(crate) member_progress: Mutex<Progress>,
+    /// Locked while the leader admits a node or raises the cluster version. If both happened at once, the new node could end up
+    /// in a cluster whose version it doesn't support.
+    pub(crate) version_turn: tokio::sync::Mutex<()>,
+    serving: watch::Sender<Option<Serving>>,
+    /// True if this node leads, but no majority has responded for an election timeout.
+    without_quorum: AtomicBool,
+    started: Moment,
+}
+
+impl NodeState {
+    pub(crate) fn new(
+        host: Host,
+        node: NodeId,
+        replica: Replica,
+        metrics: Metrics,
+        audit: Arc<Audit>,
+        keyring: Arc<Keyring>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            config: keyring.config.clone(),
+            nonce: host.entropy.number(),
+            started: host.clock.now(),
+            host,
+            node,
+            replica,
+            metrics,
+            keyring,
+            audit,
+            access_changes: watch::Sender::new(()),
+            has_caught_up: AtomicBool::new(false),
+            is_stopping: AtomicBool::new(false),
+            last_quorum: Mutex::default(),
+            shares: Shares::default(),
+            vitals: Vitals::default(),
+            drain: Drain::default(),
+            member_progress: Mutex::new(Progress::new(LogIndex(0))),
+            version_turn: tokio::sync::Mutex::default(),
+            serving: watch::Sender::new(None),
+            without_quorum: AtomicBool::new(false),
+        })
+    }
+
+    pub(crate) fn wall_time(&self) -> WallTime {
+        WallTime(self.host.clock.wall_micros())
+    }
+
+    pub(crate) fn uptime(&self) -> Duration {
+        self.host.clock.now().since(self.started)
+    }
+
+    /// Returns a member's name and addresses, which are empty if the node isn't a member.
+    pub(crate) fn member(&self, node: NodeId) -> PeerNode {
+        let mut members = self.replica.members().into_iter();
+        members.find(|(id, _, _)| *id == node).map(|(_, peer, _)| peer).unwrap_or_default()
+    }
+}

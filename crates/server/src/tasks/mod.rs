@@ -1,0 +1,4 @@
+//! What a node runs in the background.
+
+pub(crate) mod readiness;
+pub(crate) mod reports;

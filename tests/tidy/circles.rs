@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Text, assert_none, sources};
 
 /// Imports that are allowed although they are part of a cycle: the importing module, the imported module, and the reason.
-const ALLOWED_IMPORTS: [(&str, &str, &str); 3] = [
+const ALLOWED_IMPORTS: [(&str, &str, &str); 2] = [
     (
         "core::reply",
         "core::event",
@@ -20,7 +20,6 @@ const ALLOWED_IMPORTS: [(&str, &str, &str); 3] = [
         "server::api::operations",
         "the leader looks up each request in the table of operations, and the table names the leader's handlers",
     ),
-    ("server::metrics", "server::api::operations", "the metric of requests has the names of all operations"),
 ];
 
 /// The modules of the crates, by paths such as `client::driver::link`.

@@ -1,5 +1,7 @@
 //! The configuration of a node. [`ServerConfig`] holds all settings, and [`ServerConfig::check`] validates them.
 
+mod limits;
+
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -9,10 +11,9 @@ use palisade_core::ids::{ClusterName, NodeName};
 use palisade_core::limits::Limits;
 use palisade_raft::EngineKind;
 
+pub use self::limits::{ApiLimits, RejectionLimits, WatchLimits};
 use crate::keys::ClusterKey;
-use crate::rejections::RejectionLimits;
 use crate::timing::Timing;
-use crate::watches::WatchLimits;
 
 /// Where a node stores its log, its vote and its snapshots.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,52 +41,6 @@ pub struct InitialMember {
     pub name: NodeName,
     /// The address for other nodes, as `host:port`.
     pub peer_address: String,
-}
-
-/// Limits for the clients of this node. Each node has its own; [`ServerConfig::limits`] are those of the cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ApiLimits {
-    /// Unanswered requests on one stream. Acquire requests that wait in a queue don't count. The node sends this limit to
-    /// the client.
-    pub stream_requests_max: u32,
-    /// Open client streams. Unary calls in progress count as well.
-    pub streams_max: usize,
-    /// Unary calls in progress, including those that wait for a lock. Unary keepalives have a separate limit of the same size.
-    pub calls_max: usize,
-    /// Size of a gRPC message from a client, in bytes.
-    pub message_bytes_max: usize,
-    /// Requests in one frame, which is one message of a client stream.
-    pub frame_requests_max: usize,
-    /// Sequencers in one `Check` request.
-    pub check_items_max: usize,
-    /// Signature operations that are queued or running: verifications of sequencers, and the signing of token floors.
-    pub verifications_max: usize,
-    /// Size of an HTTP body, in bytes.
-    pub body_bytes_max: usize,
-    /// Connections to the client port. The node lowers this limit if the process can't open enough files.
-    pub connections_max: usize,
-    /// Requests per second from one client address. 0 means no limit.
-    pub client_requests_per_second: u32,
-    /// Reports of rejected writes per second from one client address. 0 means no limit.
-    pub reports_per_second: u32,
-}
-
-impl Default for ApiLimits {
-    fn default() -> Self {
-        Self {
-            stream_requests_max: 4_096,
-            streams_max: 15_000,
-            calls_max: 4_096,
-            message_bytes_max: 1 << 20,
-            frame_requests_max: 4_096,
-            check_items_max: 256,
-            verifications_max: 4_096,
-            body_bytes_max: 256 << 10,
-            connections_max: 30_000,
-            client_requests_per_second: 0,
-            reports_per_second: 20,
-        }
-    }
 }
 
 impl ApiLimits {

@@ -7,8 +7,6 @@ use palisade_proto::convert::{self, BadArgument, ErrorName};
 use palisade_proto::v1;
 use tonic::Status;
 
-use crate::leadership_checks::NotConfirmed;
-
 /// Clients may retry after this time in milliseconds if there is no leader. It is about half the time of an election.
 const NO_QUORUM_RETRY_MS: u64 = 200;
 /// Clients may retry after this time in milliseconds if this node is overloaded.
@@ -27,6 +25,14 @@ pub(crate) fn not_leader() -> v1::Error {
 /// The proposal may or may not be in the log.
 pub(crate) fn outcome_unknown() -> v1::Error {
     convert::error::outcome_unknown()
+}
+
+/// The reason why a leadership check failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NotConfirmed {
+    NotLeader,
+    /// No majority responded in time. This node may still lead, so repeating the request can succeed.
+    NoQuorum,
 }
 
 /// This node could not confirm that it still leads.

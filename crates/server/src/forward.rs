@@ -24,12 +24,12 @@ use parking_lot::Mutex;
 use prost::Message;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::coordinator::{ClientStream, Coordinator};
+use crate::coordinator::{ClientStream, Coordinator, Deliver};
 use crate::members;
 use crate::shares::{Buffered, Share};
 use crate::state::Serving;
 use crate::status;
-use crate::stream::{Deliver, FRAME_BYTES, LARGE_BYTES, Router, StreamKind, refuse_without_room};
+use crate::stream::{FRAME_BYTES, LARGE_BYTES, Router, StreamKind, refuse_without_room};
 
 /// Maximum number of items (responses and events) in one relayed frame.
 const FRAME_ITEMS_MAX: usize = 1_024;

@@ -16,8 +16,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::coordinator::Coordinator;
+use crate::error::NotConfirmed;
 use crate::follow;
-use crate::leadership_checks::NotConfirmed;
 use crate::state::NodeState;
 use crate::stream::{Route, Router};
 use crate::upgrade;

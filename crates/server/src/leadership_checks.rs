@@ -13,6 +13,8 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout_at};
 
+use crate::error::NotConfirmed;
+
 /// The shortest time between two checks that only serve patient requests. With thousands of clients that renew their leases,
 /// checks would otherwise run back to back, and keep all nodes busy.
 const PATIENT_INTERVAL: Duration = Duration::from_millis(20);
@@ -22,14 +24,6 @@ pub(crate) enum Urgency {
     Urgent,
     /// No caller waits for the request, so it can wait for others to share a check with.
     Patient,
-}
-
-/// The reason why a check failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NotConfirmed {
-    NotLeader,
-    /// No majority responded in time. This node may still lead, so repeating the request can succeed.
-    NoQuorum,
 }
 
 /// Receives the result of a check. On success, that is the read index: this node has applied the log at least up to there.

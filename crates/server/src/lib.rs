@@ -69,17 +69,16 @@ mod watches;
 
 #[doc(hidden)]
 pub use api::{compat::session_key, decoders};
-pub use config::{ApiLimits, InitialMember, KeySource, ServerConfig, Storage};
+pub use config::{ApiLimits, InitialMember, KeySource, RejectionLimits, ServerConfig, Storage, WatchLimits};
 pub use coordinator::{BackupSource, backup_page, hash_key};
-pub use failure::{Failure, NodeError};
+pub use failure::NodeError;
 pub use keys::{ClusterKey, KeyError, RotationStep, TokenClaims};
 pub use members::JoinError;
 pub use metrics::Metrics;
 pub use node::Node;
-pub use rejections::RejectionLimits;
 pub use restart::keep_running;
 pub use storage::{NodeStorage, change_engine, read_stopped_node};
+pub use tasks::Failure;
 pub use timing::Timing;
-pub use watches::WatchLimits;
 
 pub use palisade_raft::{EngineKind, OpenError, RAFT_API_LOG_TARGET};

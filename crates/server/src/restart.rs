@@ -10,8 +10,8 @@ use std::time::Duration;
 use palisade_raft::ReplicaFailure;
 use tokio::time::Instant;
 
-use crate::failure::Failure;
 use crate::node::Node;
+use crate::tasks::Failure;
 
 /// Maximum number of restarts within [`RESTARTS_WITHIN`]. After that the node exits, because another restart is unlikely to help,
 /// and the supervisor of the process (for example systemd) should notice the failure.

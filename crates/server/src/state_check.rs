@@ -24,7 +24,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tonic::{Request, Response, Status};
 
-use crate::failure::Failure;
+use crate::tasks::Failure;
 
 /// A table of up to this size is hashed every `interval_min` log entries. The interval doubles whenever the size doubles, so that
 /// the cost of hashing per log entry stays the same.

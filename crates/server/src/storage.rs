@@ -15,7 +15,8 @@ use palisade_raft::{
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use crate::config::{ServerConfig, Storage};
-use crate::failure::{Failure, NodeError};
+use crate::failure::NodeError;
+use crate::tasks::Failure;
 
 /// The name of a marker file in the data directory. A node writes the error to it if its lock table differs from those of other
 /// nodes (`state_check.rs`). The node refuses to start while the file exists.

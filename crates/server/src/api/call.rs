@@ -12,7 +12,8 @@ use tokio::time::Instant;
 use super::Api;
 use super::access::Access;
 use super::internal::{InternalStream, OnNewLeader, RESPONSE_WAIT};
-use super::table::{LeaderRequest, Operation};
+use super::table::LeaderRequest;
+use crate::coordinator::operation::Operation;
 use crate::error;
 
 /// How much longer than `wait_ms` a call waits for the leader's decision. This is enough for an election.

@@ -12,7 +12,7 @@ use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Api;
-use super::table::Limit;
+use crate::coordinator::operation::Limit;
 use crate::error;
 use crate::signer::Signed;
 use crate::state::dns::no_leader_error;

@@ -47,7 +47,6 @@ use tonic::service::Routes;
 
 pub(crate) use self::access::{Access, Locks};
 pub(crate) use self::batch::RELEASES_BYTES_MAX;
-pub(crate) use self::table::{Operation, WhileStalled};
 
 use crate::coordinator::Coordinator;
 use crate::error;

@@ -13,7 +13,7 @@
 //! of its own, and neither has a row without a response type. The fields of a row are:
 //!
 //! - `access`: the session and the right that the caller needs (`access.rs`).
-//! - `load`: how early the request is refused when the log is overloaded (`Load` in `table.rs`).
+//! - `load`: how early the request is refused when the log is overloaded (`Load` in `coordinator/operation.rs`).
 //! - `limit`: the limit of the node that a unary call counts against while it waits for the leader (`Limit`).
 //! - `stalled`: whether a leader that can't commit entries accepts the request (`WhileStalled`).
 //! - `large_read`: whether the request is a read that can have a large response. A node refuses these while the caller's
@@ -37,12 +37,11 @@ use super::access::Locks::{Cluster, Filtered, NewSession, OfSession, One, Parts,
 use super::authenticate::{authenticated, grpc_caller};
 use super::http::json;
 use super::input::Input;
-use super::table::{
-    HttpOperation, LeaderRequest, Limit, Load, Operation, WhileStalled, json_request, leader_request,
-    operations, reply,
-};
+use super::table::{HttpOperation, LeaderRequest, json_request, leader_request, operations, reply};
 use super::{Api, batch, poll, simple, stream};
 use crate::coordinator::Call;
+use crate::coordinator::operation::{Limit, Load, Operation, WhileStalled};
+use crate::metrics::Metrics;
 use crate::{error, watches};
 
 operations! {
@@ -284,4 +283,11 @@ operations! {
         get_keys: GetKeys(api, GetKeysRequest) -> GetKeysResponse { run: api.keys() }
     }
     streams { stream, watch, watch_floors }
+}
+
+impl Default for Metrics {
+    /// Creates the metrics of a node, with a series for each operation in the table.
+    fn default() -> Self {
+        Self::new(NAMES)
+    }
 }

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Response, Status, Streaming};
 
 use super::Api;
-use super::table::{Limit, Operation};
+use crate::coordinator::operation::{Limit, Operation};
 use crate::error;
 use crate::state::Authenticated;
 use crate::stream::{EdgeStream, Frames, StreamKind};

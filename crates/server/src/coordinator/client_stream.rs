@@ -14,9 +14,10 @@ use palisade_host::Moment;
 use palisade_proto::v1;
 use parking_lot::Mutex;
 
+use super::Deliver;
 use crate::shares::{Share, Shares};
 use crate::signer::{Signer, Unsigned};
-use crate::stream::{Deliver, StreamKind};
+use crate::stream::StreamKind;
 
 /// Maximum number of pending keepalives of one stream. A client normally waits for one at a time.
 const KEEPALIVES_MAX: u32 = 64;

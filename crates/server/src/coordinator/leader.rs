@@ -15,12 +15,13 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::{ClientStream, Coordinator, backup};
+use crate::config::RejectionLimits;
 use crate::error;
 use crate::event_routes::EventRoutes;
 use crate::lease::{LeaseClock, Untold};
 use crate::members::Progress;
 use crate::process_health::ProcessHealth;
-use crate::rejections::{RejectionLimits, Rejections};
+use crate::rejections::Rejections;
 use crate::state::Serving;
 
 /// None of this is replicated. The next leader builds its own from the lock table and from its clients.

@@ -16,8 +16,9 @@ use palisade_proto::v1::{self, ClientFrame, request::Op, response};
 use palisade_raft::{Committed, Outcome, Proposal, Sink};
 
 use super::bind::hash_key;
+use super::operation::{Operation, WhileStalled};
 use super::{ClientStream, Coordinator};
-use crate::api::{Operation, WhileStalled, operations};
+use crate::api::operations;
 use crate::error;
 use crate::lease::PendingActivity;
 

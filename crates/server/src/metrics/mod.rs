@@ -24,7 +24,6 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Metric, Registry};
 
-use crate::api::operations;
 use crate::health::Code;
 
 use self::groups::Groups;
@@ -38,9 +37,10 @@ type Gauge = gauge::Gauge<u64, AtomicU64>;
 type SecondsGauge = gauge::Gauge<f64, AtomicU64>;
 type SecondsCounter = Counter<f64, AtomicU64>;
 
-/// Declares the metrics: name, help text, field, type, and the initial value where it isn't the default.
+/// Declares the metrics: name, help text, field, type, and the initial value where it isn't the default. The first word names
+/// the argument of `Metrics::new`, which the initial values can use.
 macro_rules! metrics {
-    ($($name:literal, $help:literal => $field:ident: $type:ty $(= $initial:expr)?;)+) => {
+    ($operations:ident; $($name:literal, $help:literal => $field:ident: $type:ty $(= $initial:expr)?;)+) => {
         /// The metrics of one node.
         #[derive(Debug)]
         pub struct Metrics {
@@ -49,8 +49,9 @@ macro_rules! metrics {
             $(pub(crate) $field: $type,)+
         }
 
-        impl Default for Metrics {
-            fn default() -> Self {
+        impl Metrics {
+            /// Creates the metrics. The argument has the names of the API's operations.
+            pub(crate) fn new($operations: &[&'static str]) -> Self {
                 let mut registry = Registry::default();
                 $(
                     let $field: $type = initial!($($initial)?);
@@ -80,6 +81,7 @@ fn register(registry: &mut Registry, name: &str, help: &str, metric: impl Metric
 }
 
 metrics! {
+    operations;
     "palisade_late_writes_accepted_total", "Reports of an accepted late write that arrived while this node was the leader"
         => late_writes: Counter;
     "palisade_late_write_accepted_timestamp_seconds", "Time of the last late write that a resource accepted; 0 if none is known, and on followers"
@@ -189,7 +191,7 @@ metrics! {
     "palisade_permission_denials_total", "Requests denied because the caller lacked a permission"
         => permission_denials: Counter;
     "palisade_requests_total", "Requests received"
-        => requests: Counters = Labeled::new("op", operations::NAMES.iter().copied());
+        => requests: Counters = Labeled::new("op", operations.iter().copied());
 }
 
 /// Buckets for pauses, from 10 ms to 82 s.

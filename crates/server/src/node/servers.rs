@@ -12,9 +12,10 @@ use super::{FailureSender, Node};
 use crate::api::entrance::Entrance;
 use crate::api::grpc_health::GrpcHealth;
 use crate::api::{Api, compat, http};
-use crate::failure::{Failure, NodeError};
+use crate::failure::NodeError;
 use crate::forward::RelayService;
 use crate::port::{self, Protection};
+use crate::tasks::Failure;
 use crate::tasks::readiness;
 
 /// A connection to a client that died is detected within twice this time.

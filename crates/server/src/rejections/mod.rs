@@ -27,23 +27,11 @@ use tokio::sync::Notify;
 
 use self::late_writes::LateWrites;
 use self::storm::{STORM_WINDOW, StormDetector};
+use crate::config::RejectionLimits;
 use crate::metrics::Metrics;
 
 /// Maximum number of sums of rejected writes that are returned with the state of one lock. The latest ones are chosen.
 const SHOWN_MAX: usize = 16;
-
-/// Limits for reported rejections.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RejectionLimits {
-    /// If one resource rejects one stale holder this often within 10 s, it is a rejection storm.
-    pub storm_rejections: u64,
-}
-
-impl Default for RejectionLimits {
-    fn default() -> Self {
-        Self { storm_rejections: 10 }
-    }
-}
 
 /// The current time: `moment` measures durations, and `wall` is shown to people.
 #[derive(Clone, Copy, Debug)]

@@ -22,9 +22,9 @@ use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 
 use super::intake::{Intake, Lane};
-use super::{ClientQueue, Deliver, StreamKind};
-use crate::api::Operation;
-use crate::coordinator::{ClientStream, Coordinator};
+use super::{ClientQueue, StreamKind};
+use crate::coordinator::operation::Operation;
+use crate::coordinator::{ClientStream, Coordinator, Deliver};
 use crate::error;
 use crate::io_threads::Wakeups;
 use crate::state::NodeState;

@@ -12,7 +12,7 @@ mod queue;
 pub(crate) use edge::{EdgeStream, Route, Router};
 pub(crate) use intake::Intake;
 pub(crate) use kind::StreamKind;
-pub(crate) use queue::{ClientQueue, Deliver, FRAME_BYTES, Frames, LARGE_BYTES, refuse_without_room};
+pub(crate) use queue::{ClientQueue, FRAME_BYTES, Frames, LARGE_BYTES, refuse_without_room};
 
 /// Returns how many requests a client may send before it waits for a response. They may all be in one frame, so a client that
 /// keeps to this number breaks neither limit.

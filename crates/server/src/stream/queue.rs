@@ -18,6 +18,7 @@ use palisade_proto::v1::{self, ServerFrame};
 use parking_lot::Mutex;
 use prost::Message;
 
+use crate::coordinator::Deliver;
 use crate::io_threads::Wakeups;
 use crate::shares::{Buffered, Share};
 use crate::signer::Unsigned;
@@ -34,20 +35,6 @@ pub(crate) const LARGE_BYTES: usize = 2 << 10;
 const UNREAD_BYTES_MIN: usize = 256 << 10;
 /// The stream ends if more responses to keepalives than this are unread. A client normally waits for one at a time.
 const RENEWED_MAX: usize = 1_024;
-
-/// Sends messages to one client stream, directly or through the node that relays it.
-pub(crate) trait Deliver: Send + Sync {
-    /// Sends a response or an event. Calls must be in log order.
-    fn item(&self, item: v1::Item);
-    /// Sends an event that may be dropped.
-    fn hint(&self, item: v1::Item);
-    /// Sends the response to a keepalive.
-    fn renewed(&self, renewed: v1::SessionsRenewed);
-    /// Returns where to leave sequencers for a unary call of this node, which signs them itself. Add each before its item.
-    fn unsigned(&self) -> Option<&Mutex<Vec<Unsigned>>> {
-        None
-    }
-}
 
 /// The messages to a client of this node that the transport hasn't taken yet.
 #[derive(Default)]

@@ -21,7 +21,6 @@ mod stream_format;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 use palisade_core::command::Command;
 use palisade_core::floors;
@@ -33,38 +32,11 @@ use tokio_util::sync::CancellationToken;
 
 use self::log::EventLog;
 use self::spread::Registry;
+use crate::config::WatchLimits;
 
 pub(crate) use self::frames::Frames;
 pub(crate) use self::stream::open;
 pub(crate) use self::stream_format::{FloorFormat, StreamFormat, WatchFormat};
-
-/// Limits for the watches of a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct WatchLimits {
-    /// Maximum number of watches and floor watches.
-    pub streams_max: usize,
-    /// Maximum number of events in the event log. A watch that resumes from an older position gets a snapshot instead.
-    pub history_max: usize,
-    /// Maximum number of events that wait for one watcher. If there are more, its stream ends.
-    pub buffer_max: usize,
-    /// If this node hasn't applied the requested position yet, it waits at most this long.
-    pub behind_wait: Duration,
-    /// Maximum number of watches that send the current state of their locks (a snapshot) at the same time. Each one keeps an old
-    /// state of the table in memory.
-    pub snapshots_max: usize,
-}
-
-impl Default for WatchLimits {
-    fn default() -> Self {
-        Self {
-            streams_max: 1_000,
-            history_max: 16_384,
-            buffer_max: 8_192,
-            behind_wait: Duration::from_secs(2),
-            snapshots_max: 4,
-        }
-    }
-}
 
 /// All watches of a node.
 pub(crate) struct Watches {

@@ -246,7 +246,7 @@ mod tests {
     use palisade_proto::convert::watch::{LockEvent, LockEventKind};
 
     use super::*;
-    use crate::watches::WatchLimits;
+    use crate::config::WatchLimits;
 
     fn lock(name: &str) -> Filter {
         Filter::Lock(LockName::new(name).expect("a valid name"))

@@ -21,8 +21,8 @@ pub(super) use self::limits::read_body;
 use self::request::Batch;
 use super::call::OpenedLease;
 use super::internal::{InternalStream, OnNewLeader, RESPONSE_WAIT};
-use super::table::Limit;
 use super::{Api, poll};
+use crate::coordinator::operation::Limit;
 use crate::{error, stream};
 
 pub(super) async fn batch(

@@ -10,11 +10,11 @@ use palisade_proto::v1::{self, item::Item, request::Op, response};
 use tokio::time::Instant;
 
 use super::Api;
-use super::access::Access;
 use super::internal::{InternalStream, OnNewLeader, RESPONSE_WAIT};
 use super::table::LeaderRequest;
 use crate::coordinator::operation::Operation;
 use crate::error;
+use crate::security::access::Access;
 
 /// How much longer than `wait_ms` a call waits for the leader's decision. This is enough for an election.
 const WAIT_GRACE: Duration = Duration::from_secs(5);

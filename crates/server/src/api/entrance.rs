@@ -21,7 +21,7 @@ use tokio::task::JoinSet;
 use tower::ServiceExt;
 
 use super::{Api, http};
-use crate::port::Protection;
+use crate::api::port::Protection;
 
 /// The frequent operations, with their names in HTTP and in gRPC.
 const FREQUENT: [(&str, &str); 13] = [

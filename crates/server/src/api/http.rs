@@ -22,8 +22,10 @@ use serde_json::json;
 use super::document::{JSON, add_error_headers, document};
 use super::input::{self, Input};
 use super::{Api, authenticate, batch, client_of, console, kubernetes, openapi, operations, sse};
+use crate::api::port;
+use crate::error;
+use crate::monitoring::metrics;
 use crate::state::Authenticated;
-use crate::{error, metrics, port};
 
 /// Resources may cache the public keys for this time, in seconds.
 const KEYS_MAX_AGE_S: u32 = 300;

@@ -8,8 +8,8 @@ use serde::de::{DeserializeOwned, Deserializer};
 use serde_json::Value;
 
 use super::Api;
-use super::access::Access;
 use crate::error;
+use crate::security::access::Access;
 
 /// Above this number, a number with a decimal point may have been rounded.
 const EXACT_MAX: f64 = 9_007_199_254_740_991.0;

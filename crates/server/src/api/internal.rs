@@ -12,11 +12,12 @@ use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Api;
+use crate::coordinator::StreamKind;
 use crate::coordinator::operation::Limit;
 use crate::error;
-use crate::signer::Signed;
+use crate::security::signer::Signed;
 use crate::state::dns::no_leader_error;
-use crate::stream::{EdgeStream, StreamKind};
+use crate::stream::EdgeStream;
 
 /// How long a call waits for the leader's first response. The slowest request, a removal of nodes, needs several log entries.
 pub(super) const RESPONSE_WAIT: Duration = Duration::from_secs(30);

@@ -8,7 +8,6 @@
 //! the leader. [`http`] offers the same operations as JSON, and [`simple`] implements `lock` and `renew` for scripts.
 //! The client libraries that use HTTP call [`batch`] and [`poll`], and [`kubernetes`] serves locks as Leases.
 
-mod access;
 mod authenticate;
 mod batch;
 mod call;
@@ -28,6 +27,7 @@ mod openapi;
 mod openapi_schemas;
 pub(crate) mod operations;
 mod poll;
+pub(crate) mod port;
 mod simple;
 mod sse;
 mod stream;
@@ -45,13 +45,12 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
 use tonic::service::Routes;
 
-pub(crate) use self::access::{Access, Locks};
 pub(crate) use self::batch::RELEASES_BYTES_MAX;
 
 use crate::coordinator::Coordinator;
 use crate::error;
-use crate::rates::Rates;
-use crate::signer::SigningThreads;
+use crate::limits::address_rates::Rates;
+use crate::security::signer::SigningThreads;
 use crate::state::NodeState;
 use crate::stream::Router;
 use crate::watches::Watches;

@@ -32,8 +32,6 @@ use palisade_proto::v1::{self, request::Op, response::Result as ResponseBody};
 use palisade_raft::Proposal;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::access::Access::{self, Acquire, Anyone, Session, To};
-use super::access::Locks::{Cluster, Filtered, NewSession, OfSession, One, Parts, Reported, Unsigned};
 use super::authenticate::{authenticated, grpc_caller};
 use super::http::json;
 use super::input::Input;
@@ -41,7 +39,11 @@ use super::table::{HttpOperation, LeaderRequest, json_request, leader_request, o
 use super::{Api, batch, poll, simple, stream};
 use crate::coordinator::Call;
 use crate::coordinator::operation::{Limit, Load, Operation, WhileStalled};
-use crate::metrics::Metrics;
+use crate::monitoring::metrics::Metrics;
+use crate::security::access::Access::{self, Acquire, Anyone, Session, To};
+use crate::security::access::Locks::{
+    Cluster, Filtered, NewSession, OfSession, One, Parts, Reported, Unsigned,
+};
 use crate::{error, watches};
 
 operations! {

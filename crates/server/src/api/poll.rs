@@ -11,9 +11,9 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Api;
+use crate::coordinator::session_news::Latest;
 use crate::coordinator::{Coordinator, log_index};
 use crate::error;
-use crate::news::Latest;
 use crate::state::dns::no_leader_error;
 
 const WAIT_MS_MAX: u64 = 60_000;

@@ -10,10 +10,11 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Response, Status, Streaming};
 
 use super::Api;
+use crate::coordinator::StreamKind;
 use crate::coordinator::operation::{Limit, Operation};
 use crate::error;
 use crate::state::Authenticated;
-use crate::stream::{EdgeStream, Frames, StreamKind};
+use crate::stream::{EdgeStream, Frames};
 use crate::watches::{self, FloorFormat, StreamFormat, WatchFormat};
 
 impl Api {

@@ -7,8 +7,8 @@ use palisade_proto::v1::{self, request::Op};
 
 use super::bind::hash_key;
 use super::{Call, ClientStream};
-use crate::api::Access;
 use crate::error;
+use crate::security::access::Access;
 
 impl ClientStream {
     /// Returns the error for a request whose credential is no longer valid.

@@ -14,7 +14,7 @@ use palisade_raft::Proposal;
 
 use super::{Call, ClientStream, Coordinator};
 use crate::error;
-use crate::signer::{KeySet, SequencerError, Verification, Verified, is_granted_after};
+use crate::security::signer::{KeySet, SequencerError, Verification, Verified, is_granted_after};
 
 /// One item of a check, after its signature was verified.
 pub(crate) enum CheckItem {

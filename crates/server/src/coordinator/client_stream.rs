@@ -14,10 +14,9 @@ use palisade_host::Moment;
 use palisade_proto::v1;
 use parking_lot::Mutex;
 
-use super::Deliver;
-use crate::shares::{Share, Shares};
-use crate::signer::{Signer, Unsigned};
-use crate::stream::StreamKind;
+use super::{Deliver, StreamKind};
+use crate::limits::principal_shares::{Share, Shares};
+use crate::security::signer::{Signer, Unsigned};
 
 /// Maximum number of pending keepalives of one stream. A client normally waits for one at a time.
 const KEEPALIVES_MAX: u32 = 64;

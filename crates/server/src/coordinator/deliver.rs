@@ -3,7 +3,7 @@
 use palisade_proto::v1;
 use parking_lot::Mutex;
 
-use crate::signer::Unsigned;
+use crate::security::signer::Unsigned;
 
 /// Sends messages to one client stream, directly or through the node that relays it.
 pub(crate) trait Deliver: Send + Sync {

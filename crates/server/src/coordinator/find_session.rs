@@ -6,8 +6,8 @@ use palisade_proto::{convert, v1};
 
 use super::Call;
 use super::bind::hash_key;
-use crate::api::Access;
 use crate::error;
+use crate::security::access::Access;
 
 impl Call<'_> {
     pub(super) fn find_session(

@@ -15,7 +15,7 @@ use prost::Message;
 
 use super::reads::millis;
 use super::{Call, Coordinator};
-use crate::repeats;
+use crate::monitoring::repeated_runs;
 
 /// Maximum size of each of the three lists, so that together they fit into a page.
 const LIST_BYTES_MAX: usize = super::lists::PAGE_BYTES_MAX / 4;
@@ -75,7 +75,8 @@ impl Query {
     }
 
     fn repeated_runs(&self, table: &LockTable) -> impl Iterator<Item = v1::RepeatedRun> {
-        let mut repeats: Vec<_> = table.jobs().flat_map(|job| repeats::of_job(table, job.lock)).collect();
+        let mut repeats: Vec<_> =
+            table.jobs().flat_map(|job| repeated_runs::of_job(table, job.lock)).collect();
         repeats.retain(|repeat| {
             let hold = &repeat.run.hold;
             repeat.previous.outcome == Outcome::Lost && self.includes(hold.lock.as_str(), hold.ended_at)

@@ -14,15 +14,15 @@ use palisade_proto::v1;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use super::event_routes::EventRoutes;
 use super::{ClientStream, Coordinator, backup};
 use crate::config::RejectionLimits;
 use crate::error;
-use crate::event_routes::EventRoutes;
 use crate::lease::{LeaseClock, Untold};
-use crate::members::Progress;
-use crate::process_health::ProcessHealth;
-use crate::rejections::Rejections;
+use crate::monitoring::process_health::ProcessHealth;
+use crate::monitoring::rejections::Rejections;
 use crate::state::Serving;
+use crate::state::member_progress::Progress;
 
 /// None of this is replicated. The next leader builds its own from the lock table and from its clients.
 pub(crate) struct LeaderState {

@@ -8,7 +8,7 @@ use prost::Message;
 
 use super::{Call, ClientStream, Coordinator};
 use crate::error;
-use crate::shares::Counted;
+use crate::limits::principal_shares::Counted;
 
 /// Maximum size of a page as protobuf, unless its first element alone is larger.
 pub(super) const PAGE_BYTES_MAX: usize = 256 << 10;

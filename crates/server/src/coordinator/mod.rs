@@ -15,11 +15,14 @@ mod budget;
 mod check;
 mod client_stream;
 mod deliver;
+mod event_routes;
 mod find_session;
 mod history;
 mod incident_details;
 mod leader;
+mod leadership_checks;
 mod lists;
+pub(crate) mod lock_view;
 mod nodes;
 pub(crate) mod operation;
 mod pauses;
@@ -30,6 +33,8 @@ mod rejections;
 mod renew;
 mod requests;
 mod runs;
+pub(crate) mod session_news;
+mod stream_kind;
 
 use std::sync::Arc;
 
@@ -41,12 +46,13 @@ pub(crate) use client_stream::ClientStream;
 pub(crate) use deliver::Deliver;
 pub(crate) use poll::log_index;
 pub(crate) use requests::Call;
+pub(crate) use stream_kind::StreamKind;
 
 pub use self::bind::hash_key;
 use self::leader::LeaderState;
-use crate::leadership_checks::LeadershipChecks;
-use crate::news::News;
-use crate::signer::{SequencerVerifier, VerificationQueue};
+use self::leadership_checks::LeadershipChecks;
+use self::session_news::News;
+use crate::security::signer::{SequencerVerifier, VerificationQueue};
 use crate::state::NodeState;
 
 /// Maximum number of verified sequencers that a node caches.

@@ -2,7 +2,7 @@
 
 use palisade_raft::LoadLevel;
 
-use crate::api::Access;
+use crate::security::access::Access;
 
 /// The properties of a request, from its row in the table of operations in `api/operations.rs`.
 pub(crate) struct Operation<'a> {

@@ -15,7 +15,7 @@ use palisade_host::Moment;
 use palisade_proto::v1;
 
 use super::{ClientStream, Coordinator};
-use crate::process_health::SessionReport;
+use crate::monitoring::process_health::SessionReport;
 
 /// A pause of less than the TTL divided by this number doesn't explain why a lease ended.
 const COSTLY_FRACTION: u32 = 5;

@@ -13,9 +13,9 @@ use palisade_proto::v1::{self, response};
 use palisade_raft::Proposal;
 
 use super::bind::hash_key;
+use super::session_news::Latest;
 use super::{Call, ClientStream, Coordinator};
-use crate::news::Latest;
-use crate::signer::{self, Unsigned};
+use crate::security::signer::{self, Unsigned};
 
 /// Maximum number of grants in one response. For a relayed call, they are signed while the lock table is locked.
 const GRANTS_MAX: usize = 256;

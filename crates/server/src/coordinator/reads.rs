@@ -15,7 +15,7 @@ use palisade_raft::Proposal;
 use super::lists::page;
 use super::{Call, ClientStream, Coordinator};
 use crate::error;
-use crate::signer::{self, Unsigned};
+use crate::security::signer::{self, Unsigned};
 
 /// A lock with more slots, holders and waiters than this is slow to read, so it is treated like a list (see `lists.rs`).
 const SMALL_LOCK_MAX: usize = 16;
@@ -165,7 +165,7 @@ impl Coordinator {
     /// Returns a lock as the API shows it to a caller with these rights. It adds what the lock table doesn't have, such as the
     /// remaining time of leases and lock-delays.
     fn lock_view(&self, table: &LockTable, name: &LockName, rights: &Rights) -> v1::Lock {
-        let mut view = crate::lock_view::limited(table, name);
+        let mut view = crate::coordinator::lock_view::limited(table, name);
         let now = self.state.host.clock.now();
         view.rejections = self.leader.rejections.of(name, self.state.wall_time());
         let clock = self.leader.clock.lock();

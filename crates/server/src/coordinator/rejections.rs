@@ -10,7 +10,7 @@ use palisade_proto::v1::{self, response};
 use palisade_raft::Proposal;
 
 use super::{Call, Coordinator};
-use crate::rejections::Now;
+use crate::monitoring::rejections::Now;
 
 impl Call<'_> {
     pub(crate) fn report_rejections(&self, request: &v1::ReportRejectionsRequest) -> Option<Proposal> {

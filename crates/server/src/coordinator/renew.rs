@@ -22,10 +22,10 @@ use palisade_proto::v1;
 use palisade_raft::{Outcome, Proposal, Sink};
 use parking_lot::Mutex;
 
+use super::leadership_checks::Urgency;
 use super::reads::millis;
 use super::{Call, ClientStream, Coordinator};
 use crate::error;
-use crate::leadership_checks::Urgency;
 use crate::lease::{PendingActivity, Proof};
 use crate::state::Serving;
 

@@ -15,7 +15,6 @@ mod error;
 mod incarnations;
 mod join;
 mod policy;
-mod progress;
 mod state_log;
 #[cfg(test)]
 mod tests;
@@ -24,5 +23,4 @@ mod voters;
 pub(crate) use admit::{MEMBERS_MAX, admit};
 pub use error::JoinError;
 pub(crate) use join::{prepare, stay_member};
-pub(crate) use progress::Progress;
 pub(crate) use voters::{manage_voters, move_leader, remove_nodes};

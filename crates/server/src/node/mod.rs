@@ -4,7 +4,12 @@
 //! the coordinator. It then starts the servers for peers, clients and metrics. `Node::run_tasks` starts the background tasks. A
 //! task that finds a fatal problem reports a `Failure`, which `Node::failed` returns.
 
+pub(crate) mod error;
+mod listen;
+pub(crate) mod restart;
 mod servers;
+pub(crate) mod storage;
+mod trace;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,32 +24,25 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use self::error::NodeError;
+use self::listen::{bound_address, listen};
+use self::storage::NodeStorage;
+use crate::api::port;
 use crate::config::{ServerConfig, Storage};
 use crate::coordinator::Coordinator;
-use crate::dns;
-use crate::failure::NodeError;
-use crate::fitness;
-use crate::io_threads::IoThreads;
-use crate::keyring::Keyring;
-use crate::leadership;
-use crate::lease_proposer;
-use crate::listen::{bound_address, listen};
-use crate::loopback;
 use crate::members;
-use crate::metrics::Metrics;
-use crate::observer::ApplyObserver;
-use crate::overlaps;
-use crate::port;
+use crate::monitoring::metrics::Metrics;
 use crate::state::NodeState;
-use crate::state_check::StateCheck;
+use crate::state::keyring::Keyring;
 use crate::status;
-use crate::storage::{self, NodeStorage};
-use crate::storage_checks;
+use crate::stream::io_threads::IoThreads;
 use crate::stream::{Intake, Router};
-use crate::tasks;
-use crate::tasks::Failure;
-use crate::trace;
-use crate::upgrade;
+use crate::tasks::observer::ApplyObserver;
+use crate::tasks::state_check::StateCheck;
+use crate::tasks::{
+    Failure, credential_overlaps, dns, fitness, leadership, lease_proposer, link_checks, loopback, reports,
+    storage_checks, upgrade,
+};
 use crate::watches::Watches;
 
 /// A stopping leader tries to transfer the leadership for this time.
@@ -215,13 +213,13 @@ impl Node {
         self.tasks.spawn(lease_proposer::run(coordinator.clone()));
         self.tasks.spawn(fitness::run(coordinator.clone()));
         self.tasks.spawn(dns::run(state.clone()));
-        self.tasks.spawn(tasks::link_checks::run(state.clone()));
-        self.tasks.spawn(tasks::link_checks::keep_connected(state.clone()));
+        self.tasks.spawn(link_checks::run(state.clone()));
+        self.tasks.spawn(link_checks::keep_connected(state.clone()));
         self.tasks.spawn(storage_checks::run(state.clone()));
-        self.tasks.spawn(tasks::reports::run(state.clone(), coordinator.leader.rejections.clone()));
+        self.tasks.spawn(reports::run(state.clone(), coordinator.leader.rejections.clone()));
         self.tasks.spawn(upgrade::run(state.clone(), self.router.clone()));
         if !state.config.insecure {
-            self.tasks.spawn(overlaps::run(state.clone()));
+            self.tasks.spawn(credential_overlaps::run(state.clone()));
         }
         if self.peer_address.ip().is_loopback() {
             self.tasks.spawn(loopback::run(state.clone(), self.peer_address));

@@ -8,15 +8,14 @@ use palisade_host::Incoming;
 use palisade_proto::raft::v1::relay_server::RelayServer;
 use tokio::runtime::Handle;
 
+use super::error::NodeError;
 use super::{FailureSender, Node};
 use crate::api::entrance::Entrance;
 use crate::api::grpc_health::GrpcHealth;
+use crate::api::port::{self, Protection};
 use crate::api::{Api, compat, http};
-use crate::failure::NodeError;
-use crate::forward::RelayService;
-use crate::port::{self, Protection};
-use crate::tasks::Failure;
-use crate::tasks::readiness;
+use crate::relay::forward::RelayService;
+use crate::tasks::{Failure, readiness};
 
 /// A connection to a client that died is detected within twice this time.
 const CLIENT_KEEPALIVE: Duration = Duration::from_secs(10);
@@ -27,8 +26,8 @@ impl Node {
     pub(super) fn serve_peers(&mut self, listener: Box<dyn palisade_host::Listener>, failed: FailureSender) {
         let relay = RelayService { coordinator: self.coordinator.clone(), router: self.router.clone() };
         let relay = RelayServer::new(relay)
-            .max_decoding_message_size(crate::forward::MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(crate::forward::MESSAGE_BYTES_MAX);
+            .max_decoding_message_size(crate::relay::forward::MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(crate::relay::forward::MESSAGE_BYTES_MAX);
         let server = palisade_host::server(self.state.replica.stretch(PEER_KEEPALIVE))
             .layer(tower::util::MapRequestLayer::new(port::trust_peer))
             .add_service(self.state.replica.peer_server())

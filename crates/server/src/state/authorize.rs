@@ -10,7 +10,7 @@ use palisade_proto::convert::access::{denied, unauthenticated};
 use palisade_proto::v1;
 
 use super::NodeState;
-use crate::api::Access;
+use crate::security::access::Access;
 
 /// A caller whose credential this node has verified.
 #[derive(Clone, Debug)]

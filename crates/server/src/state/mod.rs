@@ -4,6 +4,8 @@
 
 mod authorize;
 pub(crate) mod dns;
+pub(crate) mod keyring;
+pub(crate) mod member_progress;
 mod serving;
 
 use std::sync::Arc;
@@ -17,15 +19,15 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 pub(crate) use self::authorize::Authenticated;
+use self::keyring::Keyring;
+use self::member_progress::Progress;
 pub(crate) use self::serving::Serving;
-use crate::audit::Audit;
 use crate::config::ServerConfig;
-use crate::drain::Drain;
-use crate::keyring::Keyring;
-use crate::members::Progress;
-use crate::metrics::Metrics;
-use crate::shares::Shares;
-use crate::vitals::Vitals;
+use crate::limits::drain::Drain;
+use crate::limits::principal_shares::Shares;
+use crate::monitoring::metrics::Metrics;
+use crate::monitoring::vitals::Vitals;
+use crate::security::audit::Audit;
 
 /// The state that all requests and tasks of a node share.
 ///

@@ -21,12 +21,12 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 
+use super::ClientQueue;
 use super::intake::{Intake, Lane};
-use super::{ClientQueue, StreamKind};
+use super::io_threads::Wakeups;
 use crate::coordinator::operation::Operation;
-use crate::coordinator::{ClientStream, Coordinator, Deliver};
+use crate::coordinator::{ClientStream, Coordinator, Deliver, StreamKind};
 use crate::error;
-use crate::io_threads::Wakeups;
 use crate::state::NodeState;
 use crate::state::dns::no_leader_error;
 

@@ -6,12 +6,11 @@
 
 mod edge;
 mod intake;
-mod kind;
+pub(crate) mod io_threads;
 mod queue;
 
 pub(crate) use edge::{EdgeStream, Route, Router};
 pub(crate) use intake::Intake;
-pub(crate) use kind::StreamKind;
 pub(crate) use queue::{ClientQueue, FRAME_BYTES, Frames, LARGE_BYTES, refuse_without_room};
 
 /// Returns how many requests a client may send before it waits for a response. They may all be in one frame, so a client that

@@ -18,10 +18,10 @@ use palisade_proto::v1::{self, ServerFrame};
 use parking_lot::Mutex;
 use prost::Message;
 
+use super::io_threads::Wakeups;
 use crate::coordinator::Deliver;
-use crate::io_threads::Wakeups;
-use crate::shares::{Buffered, Share};
-use crate::signer::Unsigned;
+use crate::limits::principal_shares::{Buffered, Share};
+use crate::security::signer::Unsigned;
 
 /// Maximum number of items in one frame.
 const FRAME_ITEMS_MAX: usize = 1_024;

@@ -13,9 +13,9 @@ use palisade_raft::PeerNode;
 use tokio::time::{Instant, sleep};
 use tonic::transport::Channel;
 
-use crate::links::{PADDING_BYTES, TIMES_KEPT, echo, other_voters};
+use crate::monitoring::vitals::Links;
 use crate::state::NodeState;
-use crate::vitals::Links;
+use crate::status::links::{PADDING_BYTES, TIMES_KEPT, echo, other_voters};
 
 const TEST_EVERY: Duration = Duration::from_secs(2);
 /// Replaces `TEST_EVERY` after a failed test, and while the round trip of a link is uncertain.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use palisade_core::command::{Command, RecordReports};
 use palisade_raft::LoadLevel;
 
-use crate::rejections::Rejections;
+use crate::monitoring::rejections::Rejections;
 use crate::state::NodeState;
 
 /// Minimum time between two log entries with reports.

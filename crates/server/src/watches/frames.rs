@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use tokio::sync::mpsc;
 use tonic::Status;
 
-use crate::shares::Buffered;
+use crate::limits::principal_shares::Buffered;
 
 /// A message that waits for the transport. A large one comes with a `Buffered`, which counts its bytes against the memory limit
 /// of the client's principal until the transport takes it.

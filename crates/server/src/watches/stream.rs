@@ -25,7 +25,7 @@ use super::log::{EntryEvents, TooOld};
 use super::spread::{BufferClosed, Item, Watcher};
 use super::stream_format::{ENTRY_BYTES_MAX, StreamFormat};
 use crate::error;
-use crate::shares::{Buffered, Share};
+use crate::limits::principal_shares::{Buffered, Share};
 use crate::state::{Authenticated, NodeState};
 use crate::stream::Router;
 

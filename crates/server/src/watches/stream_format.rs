@@ -12,7 +12,7 @@ use palisade_proto::v1::{self, resync::Reason, watch_floors_response, watch_resp
 use prost::Message;
 
 use super::log::EntryEvents;
-use crate::api::{Access, Locks};
+use crate::security::access::{Access, Locks};
 
 /// Maximum size of the events that a watch gets for one log entry. If they are larger, it gets a snapshot instead.
 pub(super) const ENTRY_BYTES_MAX: usize = 4 << 20;
@@ -105,7 +105,7 @@ impl StreamFormat for WatchFormat {
         if !rights.may_observe(lock.as_str()) {
             return 0;
         }
-        let view = crate::lock_view::limited(table, lock);
+        let view = crate::coordinator::lock_view::limited(table, lock);
         let bytes = convert::view::size(&view);
         states.push(convert::access::redact(view, rights));
         bytes

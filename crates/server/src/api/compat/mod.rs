@@ -26,7 +26,7 @@ use super::authenticate::authenticated;
 use super::document::{JSON, add_error_headers, document};
 use super::table::LeaderRequest;
 use super::{Api, http};
-use crate::port::CountAs;
+use crate::api::port::CountAs;
 use crate::state::Authenticated;
 
 /// All paths below `/v1/`, except `watch`, which today's API has as well.

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use super::{Answer, Call, ok};
 use crate::api::table::LeaderRequest;
-use crate::api::{Access, Locks};
 use crate::error;
+use crate::security::access::{Access, Locks};
 
 impl Call {
     /// Runs a request for a list. As in today's API, each principal has only one at a time, because writing its JSON takes long.

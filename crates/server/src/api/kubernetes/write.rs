@@ -17,7 +17,8 @@ use super::lease::{Lease, LeaseName, Notes, State};
 use super::patch::{Patch, PatchType};
 use super::sender::TOKEN_HEADER;
 use super::{Leases, Status, ok};
-use crate::api::{Access, Locks, simple};
+use crate::api::simple;
+use crate::security::access::{Access, Locks};
 
 /// The duration with which client-go releases a Lease.
 const RELEASE_SECONDS: i32 = 1;

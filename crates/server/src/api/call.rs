@@ -260,6 +260,7 @@ mod tests {
     use prost_types::FileDescriptorSet;
 
     use super::super::operations;
+    use super::super::table::ApiMethod;
 
     #[test]
     fn every_method_of_the_service_has_a_row() {
@@ -276,6 +277,11 @@ mod tests {
                 name.push(c.to_ascii_lowercase());
             }
             assert!(operations::NAMES.contains(&name.as_str()), "{name}");
+            // A row with a misspelled method would compile, and the method would count as a rare, ordinary call.
+            let path = format!("/palisade.v1.LockService/{}", method.name());
+            if !operations::PUBLIC_PATHS.contains(&path.as_str()) {
+                assert_eq!(ApiMethod::at(&path).map(|row| row.name), Some(name.as_str()));
+            }
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Receives every request on the client port, and chooses its way through the node.
 //!
-//! The *frequent* operations are those of lock holders and resources. They only read the node's state and send frames to the
-//! leader, so they can run on any thread. As JSON, they also skip the router, whose layers cost more than a lock request itself,
-//! but they pass through the same functions for every check.
+//! The *frequent* operations are those of lock holders and resources, and the table in `operations.rs` marks them. They only read
+//! the node's state and send frames to the leader, so they can run on any thread. As JSON, they also skip the router, whose layers
+//! cost more than a lock request itself, but they pass through the same functions for every check.
 //!
 //! All other handlers, such as watches, health checks and metrics, run on the request thread.
 
@@ -20,25 +20,9 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tower::ServiceExt;
 
+use super::port::Protection;
+use super::table::ApiMethod;
 use super::{Api, http};
-use crate::api::port::Protection;
-
-/// The frequent operations, with their names in HTTP and in gRPC.
-const FREQUENT: [(&str, &str); 13] = [
-    ("batch", "Batch"),
-    ("poll", "Poll"),
-    ("check", "Check"),
-    ("check_sequencer", "CheckSequencer"),
-    ("acquire", "Acquire"),
-    ("release", "Release"),
-    ("cancel", "Cancel"),
-    ("keep_alive", "KeepAlive"),
-    ("open_session", "OpenSession"),
-    ("close_session", "CloseSession"),
-    ("lock", "Lock"),
-    ("renew", "Renew"),
-    ("unlock", "Unlock"),
-];
 
 pub(crate) struct Entrance {
     pub(crate) api: Api,
@@ -55,10 +39,13 @@ impl Entrance {
         request: Request<tonic::body::Body>,
     ) -> BoxFuture<'static, Result<Response, Infallible>> {
         let request = request.map(Body::new);
-        if let Some(operation) = frequent_json(&request) {
-            return Box::pin(self.call(operation, request));
+        let frequent = ApiMethod::at(request.uri().path()).filter(|method| method.is_frequent);
+        let is_json = request.uri().path().starts_with("/v1/");
+        if let Some(method) = frequent.filter(|_| is_json && request.method() == Method::POST) {
+            return Box::pin(self.call(method.name, request));
         }
-        let thread = self.request_thread.as_ref().filter(|_| !is_frequent_grpc(request.uri().path()));
+        let is_frequent_grpc = frequent.is_some() && !is_json;
+        let thread = self.request_thread.as_ref().filter(|_| !is_frequent_grpc);
         let routed = self.routes.clone().oneshot(request);
         let Some(thread) = thread else { return routed.boxed() };
         // Dropping the set cancels the handler if the caller goes away.
@@ -83,15 +70,4 @@ impl Entrance {
         }
         Ok(response)
     }
-}
-
-fn frequent_json(request: &Request) -> Option<&'static str> {
-    let name = request.uri().path().strip_prefix("/v1/").filter(|_| request.method() == Method::POST)?;
-    FREQUENT.into_iter().map(|(operation, _)| operation).find(|operation| *operation == name)
-}
-
-fn is_frequent_grpc(path: &str) -> bool {
-    let method = path.strip_prefix("/palisade.v1.LockService/");
-    method
-        .is_some_and(|method| method == "Stream" || FREQUENT.iter().any(|(_, frequent)| *frequent == method))
 }

@@ -21,9 +21,10 @@ use serde_json::json;
 
 use super::document::{JSON, add_error_headers, document};
 use super::input::{self, Input};
+use super::table::ApiMethod;
 use super::{Api, authenticate, batch, client_of, console, kubernetes, openapi, operations, sse};
-use crate::api::port;
 use crate::error;
+use crate::limits::principal_shares::Counted;
 use crate::monitoring::metrics;
 use crate::state::Authenticated;
 
@@ -110,7 +111,9 @@ where
         }
         // A batch is counted once it is known whether it releases a lock.
         "/v1/batch" | "/palisade.v1.LockService/Batch" => Ok(()),
-        _ if port::is_release(path) => api.admit(client, 1).or_else(|_| api.admit_releases(client, 1)),
+        _ if classify(path) == Counted::Release => {
+            api.admit(client, 1).or_else(|_| api.admit_releases(client, 1))
+        }
         _ => api.admit(client, 1),
     };
     let admitted = admitted
@@ -234,6 +237,19 @@ pub(super) fn problem(error: &v1::Error) -> Response {
     // A layer around the routes can write the error in another form.
     response.extensions_mut().insert(error.clone());
     add_error_headers(response, error.retry_after_ms)
+}
+
+/// Returns the kind of limit that a request with this path counts against.
+pub(crate) fn classify(path: &str) -> Counted {
+    match path {
+        "/v1/watch" => Counted::Watch,
+        // Keepalives have their own limit, so that calls that wait for locks can't crowd them out. Scrapes of the metrics need
+        // the same protection.
+        "/metrics" => Counted::Keepalive,
+        // Requests for Kubernetes' Leases never wait for a lock, and most of them are renewals.
+        _ if path.starts_with("/apis/") => Counted::Keepalive,
+        _ => ApiMethod::at(path).map_or(Counted::Call, |method| method.counted),
+    }
 }
 
 /// Returns a function that reports an error in the form that the sender of this request understands.

@@ -12,13 +12,18 @@
 //! the `Call` at the leader, and `m` is the request message. A row with `=>` in place of `->` has no gRPC method or HTTP path
 //! of its own, and neither has a row without a response type. The fields of a row are:
 //!
-//! - `access`: the session and the right that the caller needs (`access.rs`).
+//! - `access`: the session and the right that the caller needs (`security/access.rs`).
 //! - `load`: how early the request is refused when the log is overloaded (`Load` in `coordinator/operation.rs`).
 //! - `limit`: the limit of the node that a unary call counts against while it waits for the leader (`Limit`).
 //! - `stalled`: whether a leader that can't commit entries accepts the request (`WhileStalled`).
 //! - `large_read`: whether the request is a read that can have a large response. A node refuses these while the caller's
 //!   principal has too many unread responses.
+//! - `frequent`: whether holders or resources call the method all the time, so that it runs on the I/O threads (`entrance.rs`).
+//!   Only a row with a method of its own has this field.
 //! - `run`: the handler.
+//!
+//! The rows in `node` and `streams` name their gRPC method after the colon. Their field `counted` is the principal's share that a
+//! call counts against (`Counted`). In `leader`, that follows from `limit`.
 //!
 //! Clients must also know whether a request may be sent twice, so `palisade_proto::SecondCopy` has that property.
 
@@ -35,10 +40,13 @@ use tonic::{Request, Response, Status, Streaming};
 use super::authenticate::{authenticated, grpc_caller};
 use super::http::json;
 use super::input::Input;
-use super::table::{HttpOperation, LeaderRequest, json_request, leader_request, operations, reply};
+use super::table::{
+    ApiMethod, HttpOperation, LeaderRequest, json_request, leader_request, operations, reply,
+};
 use super::{Api, batch, poll, simple, stream};
 use crate::coordinator::Call;
 use crate::coordinator::operation::{Limit, Load, Operation, WhileStalled};
+use crate::limits::principal_shares::Counted;
 use crate::monitoring::metrics::Metrics;
 use crate::security::access::Access::{self, Acquire, Anyone, Session, To};
 use crate::security::access::Locks::{
@@ -53,7 +61,7 @@ operations! {
             run: call.bind(m),
         }
         open_session: OpenSession(call, m: OpenSessionRequest) -> OpenSessionResponse {
-            access: To(Verb::Acquire, NewSession), load: NewWork, limit: Calls, stalled: Refused, large_read: false,
+            access: To(Verb::Acquire, NewSession), load: NewWork, limit: Calls, stalled: Refused, large_read: false, frequent: true,
             run: call.open_session(m),
         }
         reopen_session: ReopenSession(call, m: OpenSessionRequest) {
@@ -61,7 +69,7 @@ operations! {
             run: call.reopen_session(m),
         }
         keep_alive: KeepAlive(call, m: KeepAliveRequest) -> KeepAliveResponse {
-            access: Session(&m.key), load: Always, limit: Keepalives, stalled: Accepted, large_read: false,
+            access: Session(&m.key), load: Always, limit: Keepalives, stalled: Accepted, large_read: false, frequent: true,
             run: call.keep_alive(m),
         }
         // Clients call `poll` in the section `node`, which sends this request for a renewal, or when the session has news.
@@ -70,79 +78,79 @@ operations! {
             run: call.poll(m),
         }
         close_session: CloseSession(call, m: CloseSessionRequest) -> CloseSessionResponse {
-            access: Session(&m.key), load: WorkUnderWay, limit: Releases, stalled: Refused, large_read: false,
+            access: Session(&m.key), load: WorkUnderWay, limit: Releases, stalled: Refused, large_read: false, frequent: true,
             run: call.close_session(m, reply!(Reply::SessionClosed | Reply::Done => CloseSession(CloseSessionResponse {}))),
         }
         unlock: Unlock(call, m: UnlockRequest) -> UnlockResponse {
-            access: Anyone, load: WorkUnderWay, limit: Releases, stalled: Refused, large_read: false,
+            access: Anyone, load: WorkUnderWay, limit: Releases, stalled: Refused, large_read: false, frequent: true,
             run: call.retire_key(&m.key, reply!(Reply::SessionClosed => Unlock(UnlockResponse {}))),
         }
         acquire: Acquire(call, m: AcquireRequest) -> Grant {
-            access: Acquire(&m.key, Parts(&m.locks)), load: NewWork, limit: Calls, stalled: Refused, large_read: false,
+            access: Acquire(&m.key, Parts(&m.locks)), load: NewWork, limit: Calls, stalled: Refused, large_read: false, frequent: true,
             run: call.acquire(m),
         }
         release: Release(call, m: ReleaseRequest) -> ReleaseResponse {
-            access: Session(&m.key), load: WorkUnderWay, limit: Releases, stalled: Refused, large_read: false,
+            access: Session(&m.key), load: WorkUnderWay, limit: Releases, stalled: Refused, large_read: false, frequent: true,
             run: call.session_command(lock::release(call.session, m).map(Command::Release), convert::session::reply),
         }
         cancel: Cancel(call, m: CancelRequest) -> CancelResponse {
-            access: Session(&m.key), load: WorkUnderWay, limit: Releases, stalled: Refused, large_read: false,
+            access: Session(&m.key), load: WorkUnderWay, limit: Releases, stalled: Refused, large_read: false, frequent: true,
             run: call.session_command(lock::cancel(call.session, m).map(Command::Cancel), convert::session::reply),
         }
         set_metadata: SetMetadata(call, m: SetMetadataRequest) -> SetMetadataResponse {
-            access: Session(&m.key), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
+            access: Session(&m.key), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false, frequent: false,
             run: call.session_command(
                 lock::set_metadata(call.session, m).map(Command::SetMetadata),
                 reply!(Reply::Written { revision } => SetMetadata(SetMetadataResponse { revision: *revision })),
             ),
         }
         set_checkpoint: SetCheckpoint(call, m: SetCheckpointRequest) -> SetCheckpointResponse {
-            access: Session(&m.key), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
+            access: Session(&m.key), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false, frequent: false,
             run: call.session_command(
                 lock::set_checkpoint(call.session, m).map(Command::SetCheckpoint),
                 reply!(Reply::Written { revision } => SetCheckpoint(SetCheckpointResponse { revision: *revision })),
             ),
         }
         report_progress: ReportProgress(call, m: ReportProgressRequest) -> ReportProgressResponse {
-            access: Session(&m.key), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
+            access: Session(&m.key), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false, frequent: false,
             run: call.session_command(
                 lock::report_progress(call.session, m).map(Command::ReportProgress), convert::session::reply,
             ),
         }
         get_sequencer: GetSequencer(call, m: GetSequencerRequest) -> GetSequencerResponse {
-            access: Session(&m.key), load: Always, limit: Calls, stalled: Refused, large_read: false,
+            access: Session(&m.key), load: Always, limit: Calls, stalled: Refused, large_read: false, frequent: false,
             run: call.get_sequencer(m),
         }
         get_lock: GetLock(call, m: GetLockRequest) -> GetLockResponse {
-            access: To(Observe, One(&m.lock)), load: Always, limit: Calls, stalled: Refused, large_read: true,
+            access: To(Observe, One(&m.lock)), load: Always, limit: Calls, stalled: Refused, large_read: true, frequent: false,
             run: call.get_lock(m),
         }
         list_locks: ListLocks(call, m: ListLocksRequest) -> ListLocksResponse {
-            access: To(Observe, Filtered(&m.prefix)), load: Always, limit: Calls, stalled: Refused, large_read: true,
+            access: To(Observe, Filtered(&m.prefix)), load: Always, limit: Calls, stalled: Refused, large_read: true, frequent: false,
             run: call.list_locks(m),
         }
         list_sessions: ListSessions(call, m: ListSessionsRequest) -> ListSessionsResponse {
-            access: To(Observe, Filtered("")), load: Always, limit: Calls, stalled: Refused, large_read: true,
+            access: To(Observe, Filtered("")), load: Always, limit: Calls, stalled: Refused, large_read: true, frequent: false,
             run: call.list_sessions(m),
         }
         get_history: GetHistory(call, m: GetHistoryRequest) -> GetHistoryResponse {
-            access: To(Observe, One(&m.lock)), load: Always, limit: Calls, stalled: Refused, large_read: true,
+            access: To(Observe, One(&m.lock)), load: Always, limit: Calls, stalled: Refused, large_read: true, frequent: false,
             run: call.get_history(m),
         }
         list_incidents: ListIncidents(call, m: ListIncidentsRequest) -> ListIncidentsResponse {
-            access: To(Observe, Filtered(&m.prefix)), load: Always, limit: Calls, stalled: Refused, large_read: true,
+            access: To(Observe, Filtered(&m.prefix)), load: Always, limit: Calls, stalled: Refused, large_read: true, frequent: false,
             run: call.list_incidents(m),
         }
         list_runs: ListRuns(call, m: ListRunsRequest) -> ListRunsResponse {
-            access: To(Observe, One(&m.lock)), load: Always, limit: Calls, stalled: Refused, large_read: true,
+            access: To(Observe, One(&m.lock)), load: Always, limit: Calls, stalled: Refused, large_read: true, frequent: false,
             run: call.list_runs(m),
         }
         list_incident_details: ListIncidentDetails(call, m: ListIncidentDetailsRequest) -> ListIncidentDetailsResponse {
-            access: To(Observe, Filtered(&m.prefix)), load: Always, limit: Calls, stalled: Refused, large_read: true,
+            access: To(Observe, Filtered(&m.prefix)), load: Always, limit: Calls, stalled: Refused, large_read: true, frequent: false,
             run: call.list_incident_details(m),
         }
         list_jobs: ListJobs(call, m: ListJobsRequest) -> ListJobsResponse {
-            access: To(Observe, Filtered("")), load: Always, limit: Calls, stalled: Refused, large_read: true,
+            access: To(Observe, Filtered("")), load: Always, limit: Calls, stalled: Refused, large_read: true, frequent: false,
             run: call.list_jobs(m),
         }
         // Clients call `check` in the section `node`, which sends this request only if it can't answer without the leader.
@@ -151,140 +159,153 @@ operations! {
             run: call.check(m),
         }
         confirm_floor: ConfirmFloor(call, m: ConfirmFloorRequest) -> ConfirmFloorResponse {
-            access: To(Fence, One(&m.lock)), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
+            access: To(Fence, One(&m.lock)), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false, frequent: false,
             run: call.command(
                 admin::confirm_floor(call.principal(), m).map(Command::ConfirmFloor),
                 reply!(Reply::Done => ConfirmFloor(ConfirmFloorResponse {})),
             ),
         }
         report_rejections: ReportRejections(call, m: ReportRejectionsRequest) -> ReportRejectionsResponse {
-            access: To(Fence, Reported(m)), load: Always, limit: Calls, stalled: Refused, large_read: false,
+            access: To(Fence, Reported(m)), load: Always, limit: Calls, stalled: Refused, large_read: false, frequent: false,
             run: call.report_rejections(m),
         }
         list_rejections: ListRejections(call, m: ListRejectionsRequest) -> ListRejectionsResponse {
-            access: To(Observe, Filtered(&m.prefix)), load: Always, limit: Calls, stalled: Refused, large_read: true,
+            access: To(Observe, Filtered(&m.prefix)), load: Always, limit: Calls, stalled: Refused, large_read: true, frequent: false,
             run: call.list_rejections(m),
         }
         list_writes: ListWrites(call, m: ListWritesRequest) -> ListWritesResponse {
-            access: To(Observe, One(&m.lock)), load: Always, limit: Calls, stalled: Refused, large_read: true,
+            access: To(Observe, One(&m.lock)), load: Always, limit: Calls, stalled: Refused, large_read: true, frequent: false,
             run: call.list_writes(m),
         }
         break_lock: BreakLock(call, m: BreakLockRequest) -> BreakLockResponse {
-            access: To(Break, One(&m.lock)), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
+            access: To(Break, One(&m.lock)), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false, frequent: false,
             run: call.command(
                 admin::break_lock(call.principal(), m).map(Command::BreakLock), convert::session::reply,
             ),
         }
         end_session: EndSession(call, m: EndSessionRequest) -> EndSessionResponse {
-            access: To(Break, OfSession(m.session)), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
+            access: To(Break, OfSession(m.session)), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false, frequent: false,
             run: call.command(
                 admin::end_session(call.principal(), m).map(Command::EndSession), convert::session::reply,
             ),
         }
         remove_nodes: RemoveNodes(call, m: RemoveNodesRequest) -> RemoveNodesResponse {
-            access: To(Admin, Cluster), load: Always, limit: Calls, stalled: Refused, large_read: false,
+            access: To(Admin, Cluster), load: Always, limit: Calls, stalled: Refused, large_read: false, frequent: false,
             run: call.remove_nodes(m),
         }
         move_leader: MoveLeader(call, m: MoveLeaderRequest) -> MoveLeaderResponse {
-            access: To(Admin, Cluster), load: Always, limit: Calls, stalled: Refused, large_read: false,
+            access: To(Admin, Cluster), load: Always, limit: Calls, stalled: Refused, large_read: false, frequent: false,
             run: call.move_leader(m),
         }
         set_capacity: SetCapacity(call, m: SetCapacityRequest) -> SetCapacityResponse {
-            access: To(Break, One(&m.lock)), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
+            access: To(Break, One(&m.lock)), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false, frequent: false,
             run: call.command(
                 admin::set_capacity(m).map(Command::SetCapacity),
                 reply!(Reply::Done => SetCapacity(SetCapacityResponse {})),
             ),
         }
         set_delay_rule: SetDelayRule(call, m: SetDelayRuleRequest) -> SetDelayRuleResponse {
-            access: To(Admin, Cluster), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
+            access: To(Admin, Cluster), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false, frequent: false,
             run: call.command(
                 admin::set_delay_rule(m).map(Command::SetDelayRule),
                 reply!(Reply::Done => SetDelayRule(SetDelayRuleResponse {})),
             ),
         }
         set_settings: SetSettings(call, m: SetSettingsRequest) -> SetSettingsResponse {
-            access: To(Admin, Cluster), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
+            access: To(Admin, Cluster), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false, frequent: false,
             run: call.set_settings(m, reply!(Reply::Done => SetSettings(SetSettingsResponse {}))),
         }
         get_settings: GetSettings(call, m: GetSettingsRequest) -> GetSettingsResponse {
-            access: To(Observe, Filtered("")), load: Always, limit: Calls, stalled: Refused, large_read: false,
+            access: To(Observe, Filtered("")), load: Always, limit: Calls, stalled: Refused, large_read: false, frequent: false,
             run: call.get_settings(),
         }
         backup: Backup(call, m: BackupRequest) -> BackupResponse {
-            access: To(Admin, Cluster), load: Always, limit: Calls, stalled: Refused, large_read: true,
+            access: To(Admin, Cluster), load: Always, limit: Calls, stalled: Refused, large_read: true, frequent: false,
             run: call.backup(m),
         }
         restore: Restore(call, m: RestoreRequest) -> RestoreResponse {
-            access: To(Admin, Cluster), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
+            access: To(Admin, Cluster), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false, frequent: false,
             run: call.restore(m),
         }
         add_principal: AddPrincipal(call, m: AddPrincipalRequest) -> AddPrincipalResponse {
-            access: To(Admin, Cluster), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
+            access: To(Admin, Cluster), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false, frequent: false,
             run: call.add_principal(m),
         }
         renew_principal: RenewPrincipal(call, m: RenewPrincipalRequest) -> RenewPrincipalResponse {
-            access: To(Admin, Cluster), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
+            access: To(Admin, Cluster), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false, frequent: false,
             run: call.renew_principal(m),
         }
         change_principal: ChangePrincipal(call, m: ChangePrincipalRequest) -> ChangePrincipalResponse {
-            access: To(Admin, Cluster), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
+            access: To(Admin, Cluster), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false, frequent: false,
             run: call.command(access::change(m), reply!(Reply::Done => ChangePrincipal(ChangePrincipalResponse {}))),
         }
         // A principal that overloads the log must not be able to prevent its own revocation.
         revoke_principal: RevokePrincipal(call, m: RevokePrincipalRequest) -> RevokePrincipalResponse {
-            access: To(Admin, Cluster), load: Always, limit: Calls, stalled: Refused, large_read: false,
+            access: To(Admin, Cluster), load: Always, limit: Calls, stalled: Refused, large_read: false, frequent: false,
             run: call.command(
                 access::revoke(m),
                 reply!(Reply::SessionsEnded { sessions } => RevokePrincipal(RevokePrincipalResponse { sessions: *sessions })),
             ),
         }
         end_sessions: EndSessions(call, m: EndSessionsRequest) -> EndSessionsResponse {
-            access: To(Admin, Cluster), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
+            access: To(Admin, Cluster), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false, frequent: false,
             run: call.command(
                 access::end_sessions(m),
                 reply!(Reply::SessionsEnded { sessions } => EndSessions(EndSessionsResponse { sessions: *sessions })),
             ),
         }
         list_principals: ListPrincipals(call, m: ListPrincipalsRequest) -> ListPrincipalsResponse {
-            access: Access::Status, load: Always, limit: Calls, stalled: Refused, large_read: true,
+            access: Access::Status, load: Always, limit: Calls, stalled: Refused, large_read: true, frequent: false,
             run: call.list_principals(m),
         }
     }
     node {
-        lock(api, caller, m: LockRequest) -> LockResponse {
-            access: Acquire(&m.key, One(&m.lock)), run: simple::lock(api, caller, m),
+        lock: Lock(api, caller, m: LockRequest) -> LockResponse {
+            access: Acquire(&m.key, One(&m.lock)), counted: Call, frequent: true,
+            run: simple::lock(api, caller, m),
         }
-        renew(api, caller, m: RenewRequest) -> RenewResponse {
-            access: Session(&m.key), run: simple::renew(api, caller, m),
+        renew: Renew(api, caller, m: RenewRequest) -> RenewResponse {
+            access: Session(&m.key), counted: Keepalive, frequent: true,
+            run: simple::renew(api, caller, m),
         }
         // The leader checks the rights for each request in the batch.
-        batch(api, caller, m: BatchRequest | HttpBatchRequest) -> BatchResponse {
-            access: Session(&m.key), run: batch::batch(api, caller, m),
+        batch: Batch(api, caller, m: BatchRequest | HttpBatchRequest) -> BatchResponse {
+            access: Session(&m.key), counted: Release, frequent: true,
+            run: batch::batch(api, caller, m),
         }
-        poll(api, caller, m: PollRequest) -> PollResponse {
-            access: Session(&m.key), run: poll::poll(api, caller, m),
+        poll: Poll(api, caller, m: PollRequest) -> PollResponse {
+            access: Session(&m.key), counted: Poll, frequent: true,
+            run: poll::poll(api, caller, m),
         }
-        check(api, caller, m: CheckRequest | HttpCheckRequest) -> CheckResponse {
-            access: To(Observe, Unsigned(&m.items)), run: api.check_sequencers(caller, m),
+        check: Check(api, caller, m: CheckRequest | HttpCheckRequest) -> CheckResponse {
+            access: To(Observe, Unsigned(&m.items)), counted: Call, frequent: true,
+            run: api.check_sequencers(caller, m),
         }
-        check_sequencer(api, caller, m: CheckSequencerRequest) -> CheckSequencerResponse {
-            access: Anyone, run: api.check_one_sequencer(caller, m),
+        check_sequencer: CheckSequencer(api, caller, m: CheckSequencerRequest) -> CheckSequencerResponse {
+            access: Anyone, counted: Call, frequent: true,
+            run: api.check_one_sequencer(caller, m),
         }
-        get_floor(api, _caller, m: GetFloorRequest) -> GetFloorResponse {
-            access: To(Fence, One(&m.lock)), run: api.signed_floor(&m),
+        get_floor: GetFloor(api, _caller, m: GetFloorRequest) -> GetFloorResponse {
+            access: To(Fence, One(&m.lock)), counted: Call, frequent: false,
+            run: api.signed_floor(&m),
         }
-        get_status(api, _caller, m: GetStatusRequest) -> GetStatusResponse {
-            access: Access::Status, run: api.status(m.local),
+        get_status: GetStatus(api, _caller, m: GetStatusRequest) -> GetStatusResponse {
+            access: Access::Status, counted: Call, frequent: false,
+            run: api.status(m.local),
         }
-        me(api, caller, m: MeRequest) -> MeResponse {
-            access: Access::Status, run: async { Ok(api.coordinator.me(caller, &m)) },
+        me: Me(api, caller, m: MeRequest) -> MeResponse {
+            access: Access::Status, counted: Call, frequent: false,
+            run: async { Ok(api.coordinator.me(caller, &m)) },
         }
     }
     public {
         get_keys: GetKeys(api, GetKeysRequest) -> GetKeysResponse { run: api.keys() }
     }
-    streams { stream, watch, watch_floors }
+    streams {
+        stream: Stream { counted: Stream, frequent: true }
+        watch: Watch { counted: Watch, frequent: false }
+        watch_floors: WatchFloors { counted: Watch, frequent: false }
+    }
 }
 
 impl Default for Metrics {

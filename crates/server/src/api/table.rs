@@ -2,6 +2,8 @@
 
 use palisade_proto::v1::{request::Op, response::Result as ResponseBody};
 
+use crate::limits::principal_shares::Counted;
+
 /// The message of a request that the leader answers. Its row ties it to its response.
 pub(super) trait LeaderRequest {
     type Response;
@@ -10,6 +12,14 @@ pub(super) trait LeaderRequest {
 
     /// Returns `None` if the result belongs to another operation.
     fn response_of(result: ResponseBody) -> Option<Self::Response>;
+}
+
+/// What the client port knows about a call from its path, before it has read the body.
+#[derive(Clone, Copy)]
+pub(super) struct ApiMethod {
+    pub(super) name: &'static str,
+    pub(super) counted: Counted,
+    pub(super) is_frequent: bool,
 }
 
 /// An operation that has the path `/v1/NAME`.
@@ -22,8 +32,8 @@ pub(super) struct HttpOperation {
     pub(super) needs_credential: bool,
 }
 
-/// Generates `NAMES`, `PUBLIC_PATHS`, `http_operations`, `Operation::of`, `run`, each `LeaderRequest`, the gRPC service and
-/// `call_json` from the table of operations.
+/// Generates `NAMES`, `PUBLIC_PATHS`, `http_operations`, `ApiMethod::at`, `Operation::of`, `run`, each `LeaderRequest`, the gRPC
+/// service and `call_json` from the table of operations.
 ///
 /// - A row of `leader` is a request that the leader answers. It can be sent on a stream. If the row names a response
 ///   type, this node can send it with `Api::call`. With `->`, it is also a unary gRPC method and an HTTP method.
@@ -35,12 +45,13 @@ macro_rules! operations {
         leader { $(
             $name:ident: $Op:ident($call:ident, $m:ident: $Request:ident) $(-> $Response:ident)? $(=> $Internal:ident)? {
                 access: $access:expr, load: $load:ident, limit: $limit:ident, stalled: $stalled:ident,
-                large_read: $large_read:literal, run: $run:expr $(,)?
+                large_read: $large_read:literal, $(frequent: $frequent:literal,)? run: $run:expr $(,)?
             }
         )* }
         node { $(
-            $node_name:ident($api:ident, $caller:ident, $node_m:ident: $NodeRequest:ident $(| $Json:ident)?) -> $NodeResponse:ident {
-                access: $node_access:expr, run: $node_run:expr $(,)?
+            $node_name:ident: $Node:ident($api:ident, $caller:ident, $node_m:ident: $NodeRequest:ident $(| $Json:ident)?)
+            -> $NodeResponse:ident {
+                access: $node_access:expr, counted: $node_counted:ident, frequent: $node_frequent:literal, run: $node_run:expr $(,)?
             }
         )* }
         public { $(
@@ -48,7 +59,9 @@ macro_rules! operations {
                 run: $public_run:expr $(,)?
             }
         )* }
-        streams { $($stream:ident),* $(,)? }
+        streams { $(
+            $stream:ident: $Stream:ident { counted: $stream_counted:ident, frequent: $stream_frequent:literal }
+        )* }
     ) => {
         /// The names of all operations, for metrics. The last one is a write to Kubernetes' API.
         pub(super) const NAMES: &[&str] =
@@ -77,6 +90,27 @@ macro_rules! operations {
                 },)*
             ];
             rows
+        }
+
+        impl ApiMethod {
+            /// Returns the method with this gRPC or HTTP path. Returns `None` for a public method, and for any other route.
+            pub(super) fn at(path: &str) -> Option<Self> {
+                let (name, counted, is_frequent) = match path {
+                    $($(concat!("/v1/", stringify!($name)) | concat!("/palisade.v1.LockService/", stringify!($Op)) => {
+                        // Naming the response makes a row fail to compile if it has a method, but lacks `frequent`.
+                        let _ = stringify!($Response);
+                        (stringify!($name), Limit::$limit.counted(), $frequent)
+                    })?)*
+                    $(concat!("/v1/", stringify!($node_name)) | concat!("/palisade.v1.LockService/", stringify!($Node)) => {
+                        (stringify!($node_name), Counted::$node_counted, $node_frequent)
+                    })*
+                    $(concat!("/palisade.v1.LockService/", stringify!($Stream)) => {
+                        (stringify!($stream), Counted::$stream_counted, $stream_frequent)
+                    })*
+                    _ => return None,
+                };
+                Some(Self { name, counted, is_frequent })
+            }
         }
 
         impl<'a> Operation<'a> {

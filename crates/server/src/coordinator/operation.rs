@@ -2,6 +2,7 @@
 
 use palisade_raft::LoadLevel;
 
+use crate::limits::principal_shares::Counted;
 use crate::security::access::Access;
 
 /// The properties of a request, from its row in the table of operations in `api/operations.rs`.
@@ -45,6 +46,17 @@ pub(crate) enum Limit {
     Keepalives,
     /// So have releases and batches. Otherwise the calls that wait for a lock could block its release.
     Releases,
+}
+
+impl Limit {
+    /// Returns the share of its principal that such a call counts against.
+    pub(crate) fn counted(self) -> Counted {
+        match self {
+            Self::Calls => Counted::Call,
+            Self::Keepalives => Counted::Keepalive,
+            Self::Releases => Counted::Release,
+        }
+    }
 }
 
 /// What a leader does with a request while it can't commit entries.

@@ -51,7 +51,8 @@ impl Node {
         let grpc = api.grpc().map_err(|why| NodeError::Descriptors(why.to_string()))?;
         let grpc = grpc.add_service(GrpcHealth::server(health.clone())).into_axum_router();
         let routes = http::routes(grpc, &api, compat::add_calls);
-        let protection = Protection::new(&self.state, self.client_address, http::error_format);
+        let protection =
+            Protection::new(&self.state, self.client_address, http::error_format, http::classify);
         let routes = compat::adapt(protection.clone().add_to(routes)).with_state(());
         let request_thread = self.io_threads.is_some().then(Handle::current);
         let entrance = Arc::new(Entrance { api: api.clone(), protection, routes, request_thread });
@@ -88,8 +89,10 @@ impl Node {
         ));
         let server = palisade_host::server_for_clients(CLIENT_KEEPALIVE)
             .add_routes(
-                compat::adapt(Protection::new(&self.state, address, http::error_format).add_to(routes))
-                    .into(),
+                compat::adapt(
+                    Protection::new(&self.state, address, http::error_format, http::classify).add_to(routes),
+                )
+                .into(),
             )
             .serve_with_incoming_shutdown(
                 Incoming::at_most(port::METRICS_CONNECTIONS_MAX, listener),

@@ -19,7 +19,7 @@ use crate::config::{ServerConfig, Storage};
 use crate::tasks::Failure;
 
 /// The name of a marker file in the data directory. A node writes the error to it if its lock table differs from those of other
-/// nodes (`state_check.rs`). The node refuses to start while the file exists.
+/// nodes (`tasks/state_check.rs`). The node refuses to start while the file exists.
 const STATE_DIFFERS: &str = "state-differs";
 
 /// The open storage of a node.

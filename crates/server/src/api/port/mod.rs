@@ -5,7 +5,7 @@
 //! hasn't read ([`exchange`]).
 //!
 //! Every caller begins as a *stranger*, with tight limits. After the API has authenticated the caller, it calls [`admit`]. From
-//! then on, the request counts against the principal's *share* of the node's limits (`shares.rs`). The connection becomes
+//! then on, the request counts against the principal's *share* of the node's limits (`limits/principal_shares.rs`). The connection becomes
 //! *trusted*: the limits for strangers no longer apply to it.
 
 mod exchange;
@@ -71,8 +71,12 @@ pub(crate) struct CountAs(pub(crate) &'static str);
 /// Returns the function that writes an error in the protocol of a request.
 pub(crate) type ErrorFormat = fn(&Request) -> fn(v1::Error) -> Response;
 
+/// Returns the kind of limit that a request with this path counts against.
+pub(crate) type Classify = fn(&str) -> Counted;
+
 pub(crate) struct Protection {
     error_format: ErrorFormat,
+    classify: Classify,
     config: Arc<ServerConfig>,
     origins: Origins,
     strangers: Arc<Share>,
@@ -80,10 +84,15 @@ pub(crate) struct Protection {
 
 impl Protection {
     /// Creates the protection of the port at `address`.
-    pub(crate) fn new(state: &NodeState, address: SocketAddr, error_format: ErrorFormat) -> Arc<Self> {
+    pub(crate) fn new(
+        state: &NodeState,
+        address: SocketAddr,
+        error_format: ErrorFormat,
+        classify: Classify,
+    ) -> Arc<Self> {
         let config = state.config.clone();
         let origins = Origins::new(&config, address);
-        Arc::new(Self { error_format, config, origins, strangers: state.shares.of(None) })
+        Arc::new(Self { error_format, classify, config, origins, strangers: state.shares.of(None) })
     }
 
     pub(crate) fn add_to(self: Arc<Self>, routes: Routes) -> Routes {
@@ -104,7 +113,8 @@ impl Protection {
             return StatusCode::INTERNAL_SERVER_ERROR.into_response();
         };
         remote.connection.note_request();
-        let counted = classify(request.extensions().get().map_or(request.uri().path(), |CountAs(path)| path));
+        let path = request.extensions().get().map_or(request.uri().path(), |CountAs(path)| path);
+        let counted = (self.classify)(path);
         let exchange = Exchange::new(remote.connection.clone(), counted, self.strangers.clone());
         let body_watch = BodyWatch::start(&mut request);
         let mut response = match self.origins.check(&request) {
@@ -118,32 +128,6 @@ impl Protection {
             body_watch.announce_close_if_unread(&mut response, &exchange.connection);
         }
         response.map(|body| exchange.count_response(body))
-    }
-}
-
-/// Returns the kind of limit that a request with this path counts against.
-fn classify(path: &str) -> Counted {
-    match path.strip_prefix("/palisade.v1.LockService/").unwrap_or(path) {
-        "Stream" => Counted::Stream,
-        "Watch" | "WatchFloors" | "/v1/watch" => Counted::Watch,
-        "KeepAlive" | "Renew" | "/v1/keep_alive" | "/v1/renew" => Counted::Keepalive,
-        "Poll" | "/v1/poll" => Counted::Poll,
-        // Keepalives have their own limit, so that calls that wait for locks can't crowd them out. Scrapes of the metrics need
-        // the same protection.
-        "/metrics" => Counted::Keepalive,
-        // Requests for Kubernetes' Leases never wait for a lock, and most of them are renewals.
-        _ if path.starts_with("/apis/") => Counted::Keepalive,
-        "Batch" | "/v1/batch" => Counted::Release,
-        _ if is_release(path) => Counted::Release,
-        _ => Counted::Call,
-    }
-}
-
-/// Returns whether a call with this path only ends holds or waits.
-pub(crate) fn is_release(path: &str) -> bool {
-    match path.strip_prefix("/palisade.v1.LockService/") {
-        Some(method) => matches!(method, "Release" | "Cancel" | "Unlock" | "CloseSession"),
-        None => matches!(path, "/v1/release" | "/v1/cancel" | "/v1/unlock" | "/v1/close_session"),
     }
 }
 

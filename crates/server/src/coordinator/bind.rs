@@ -11,6 +11,7 @@ use palisade_raft::Proposal;
 use sha2::{Digest, Sha256};
 
 use super::Call;
+use super::find_session::Lookup;
 
 /// Maximum total size of the checkpoints of shared holds in one response, in bytes. Further ones are omitted. The table stores
 /// the checkpoint of a lock once, but the response repeats it for each shared hold, so the table's limits don't bound this
@@ -23,8 +24,8 @@ impl Call<'_> {
     /// events.
     pub(crate) fn bind(&self, request: &v1::BindRequest) -> Option<Proposal> {
         let id = match self.session_of_key(&request.key) {
-            // If there is no such session, `session_of_key` has taken care of the response.
-            Ok(id) => id?,
+            Ok(Lookup::Found(id)) => id,
+            Ok(Lookup::AnsweredLater) => return None,
             Err(error) => return self.fail(error),
         };
         let answered = self.coordinator.read_for(self.stream, |table| {

@@ -7,31 +7,37 @@ use palisade_proto::{convert, v1};
 use super::Call;
 use super::bind::hash_key;
 use crate::error;
-use crate::security::access::Access;
+use crate::security::access::{Access, SessionProof};
+
+/// The result of looking for the session of a request.
+pub(super) enum Lookup {
+    /// The request continues with this session.
+    Found(SessionId),
+    /// This node doesn't know the session. `refuse_unknown` sends the response once it has confirmed the leadership.
+    AnsweredLater,
+}
 
 impl Call<'_> {
-    pub(super) fn find_session(
-        &self,
-        access: &Access<'_>,
-        session: SessionId,
-    ) -> Result<Option<SessionId>, v1::Error> {
-        match access.session_key() {
-            None => Ok(Some(session)),
-            Some("") if self.stream.is_bound_to(session) => Ok(Some(session)),
-            Some("") if self.stream.kind.is_unary() => Err(error::unauthenticated("`key` is missing")),
-            Some("") => Err(error::unauthenticated(
+    pub(super) fn find_session(&self, access: &Access<'_>, session: SessionId) -> Result<Lookup, v1::Error> {
+        match access.session_proof() {
+            SessionProof::NotNeeded => Ok(Lookup::Found(session)),
+            SessionProof::BoundStream if self.stream.is_bound_to(session) => Ok(Lookup::Found(session)),
+            SessionProof::BoundStream if self.stream.kind.is_unary() => {
+                Err(error::unauthenticated("`key` is missing"))
+            }
+            SessionProof::BoundStream => Err(error::unauthenticated(
                 "this stream isn't bound to the session; bind it with the session's key",
             )),
-            Some(key) if self.stream.kind.is_unary() && session != SessionId(0) => {
+            SessionProof::Key(key) if self.stream.kind.is_unary() && session != SessionId(0) => {
                 self.session_with_key(session, key)
             }
-            Some(key) => self.session_of_key(key),
+            SessionProof::Key(key) => self.session_of_key(key),
         }
     }
 
     /// Returns the session of a secret session key, and lets the stream use it. The session may have ended, in which case its
-    /// commands fail with the reason. Returns `None` for an unknown key, and `refuse_unknown` then sends the response.
-    pub(super) fn session_of_key(&self, key: &str) -> Result<Option<SessionId>, v1::Error> {
+    /// commands fail with the reason.
+    pub(super) fn session_of_key(&self, key: &str) -> Result<Lookup, v1::Error> {
         let key = hash_key(key)?;
         let found = self.coordinator.state.replica.read(|table| {
             if let Some(id) = table.session_of_key(&key) {
@@ -49,7 +55,7 @@ impl Call<'_> {
         match found {
             Some((id, true)) => {
                 self.stream.bind(id);
-                Ok(Some(id))
+                Ok(Lookup::Found(id))
             }
             Some((_, false)) => {
                 let caller = &self.stream.caller;
@@ -62,13 +68,13 @@ impl Call<'_> {
             }
             None => {
                 self.refuse_unknown(move |table| table.session_of_key(&key).is_some());
-                Ok(None)
+                Ok(Lookup::AnsweredLater)
             }
         }
     }
 
     /// Like `session_of_key`, for a call that also names its session. A later session with the same key doesn't count.
-    fn session_with_key(&self, id: SessionId, key: &str) -> Result<Option<SessionId>, v1::Error> {
+    fn session_with_key(&self, id: SessionId, key: &str) -> Result<Lookup, v1::Error> {
         let (key, principal) = (hash_key(key)?, &self.stream.caller.principal);
         let is_own = self.coordinator.state.replica.read(|table| match table.session(id) {
             Some(live) => Some(live.key == key && live.principal == *principal),
@@ -76,16 +82,19 @@ impl Call<'_> {
             None => table.ended_session(id).map(|ended| ended.principal == *principal),
         });
         match is_own {
-            Some(true) => self.stream.bind(id),
+            Some(true) => {
+                self.stream.bind(id);
+                Ok(Lookup::Found(id))
+            }
             Some(false) => {
                 self.coordinator.state.metrics.unknown_session_keys.inc();
-                return Err(error::unauthenticated(
-                    "the session has another secret, or belongs to another principal",
-                ));
+                Err(error::unauthenticated("the session has another secret, or belongs to another principal"))
             }
-            None => self.refuse_unknown(move |table| table.session(id).is_some()),
+            None => {
+                self.refuse_unknown(move |table| table.session(id).is_some());
+                Ok(Lookup::AnsweredLater)
+            }
         }
-        Ok(is_own.map(|_| id))
     }
 
     /// Refuses a request whose session this node doesn't know. The node first confirms that it still leads, because a

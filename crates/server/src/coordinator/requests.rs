@@ -16,6 +16,7 @@ use palisade_proto::v1::{self, ClientFrame, request::Op, response};
 use palisade_raft::{Committed, Outcome, Proposal, Sink};
 
 use super::bind::hash_key;
+use super::find_session::Lookup;
 use super::operation::{Operation, WhileStalled};
 use super::{ClientStream, Coordinator};
 use crate::api::operations;
@@ -80,13 +81,12 @@ impl Coordinator {
         }
         let call = Call { coordinator: self, stream, tag, session, received };
         let checked = op.ok_or_else(error::no_operation).and_then(|op| {
-            let session = call.check_request(&op)?;
-            Ok((op, session))
+            let lookup = call.check_request(&op)?;
+            Ok((op, lookup))
         });
         match checked {
-            Ok((op, Some(session))) => operations::run(Call { session, ..call }, &op),
-            // The session key is unknown. `refuse_unknown` sends the response after it has confirmed the leadership.
-            Ok((_, None)) => None,
+            Ok((op, Lookup::Found(session))) => operations::run(Call { session, ..call }, &op),
+            Ok((_, Lookup::AnsweredLater)) => None,
             Err(error) => call.fail(error),
         }
     }
@@ -109,8 +109,7 @@ impl Call<'_> {
     }
 
     /// Makes all checks that are the same for every operation. Returns the session for `Call::session`.
-    /// Returns `None` if this node doesn't have the session. `refuse_unknown` then sends the response.
-    fn check_request(&self, op: &Op) -> Result<Option<SessionId>, v1::Error> {
+    fn check_request(&self, op: &Op) -> Result<Lookup, v1::Error> {
         let Self { coordinator, session, .. } = self;
         if coordinator.state.serving().is_none() {
             return Err(error::not_leader());

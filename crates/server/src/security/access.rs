@@ -1,5 +1,5 @@
-//! Describes which session and which right a caller needs for an operation. Each row of the table in `operations.rs` has an
-//! `Access`, and `coordinator/authorize.rs` enforces it.
+//! Describes which session and which right a caller needs for an operation. Each row of the table in `api/operations.rs` has an
+//! `Access`, and `state/authorize.rs` enforces it.
 
 use std::fmt::Debug;
 
@@ -71,13 +71,23 @@ impl CheckItems for Vec<v1::HttpCheckItem> {
     }
 }
 
+/// How a request proves that its caller owns a session.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum SessionProof<'a> {
+    /// The operation uses no session.
+    NotNeeded,
+    /// The request has no key, so it must arrive on a stream that has presented the key earlier.
+    BoundStream,
+    /// The request has the secret key of the session.
+    Key(&'a str),
+}
+
 impl Access<'_> {
-    /// Returns the key of the session that the request uses. It is empty if the stream must be bound to the session, and
-    /// `None` if the request uses no session.
-    pub(crate) fn session_key(&self) -> Option<&str> {
+    pub(crate) fn session_proof(&self) -> SessionProof<'_> {
         match self {
-            Self::Session(key) | Self::Acquire(key, _) => Some(key),
-            Self::Anyone | Self::Status | Self::To(..) => None,
+            Self::Session("") | Self::Acquire("", _) => SessionProof::BoundStream,
+            Self::Session(key) | Self::Acquire(key, _) => SessionProof::Key(key),
+            Self::Anyone | Self::Status | Self::To(..) => SessionProof::NotNeeded,
         }
     }
 

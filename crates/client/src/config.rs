@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use palisade_core::ids::ClientName;
+use palisade_core::lease::CLOCK_DRIFT;
 use palisade_core::limits::{TTL_DEFAULT, TTL_MAX, TTL_MIN};
 use palisade_host::input;
 
@@ -124,7 +125,7 @@ impl From<ContextInUse> for ClientConfig {
             context,
             name: ClientName::unnamed(),
             ttl: Duration::from_millis(TTL_DEFAULT.0),
-            drift: 0.01,
+            drift: CLOCK_DRIFT,
             margin: None,
             follow_leader: true,
             discovery: Discovery::InMemory,

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use palisade_core::command::Wait;
 use palisade_core::ids::{AcquisitionId, LockName, LogIndex, Millis, SessionId, Slot};
+use palisade_core::lease::CLOCK_DRIFT;
 use palisade_core::limits::LONG_LEASE;
 use palisade_core::lock::SlotState;
 use palisade_core::session::AcquisitionState;
@@ -13,9 +14,6 @@ use palisade_host::Moment;
 use super::LeaseClock;
 use super::leader_minutes::MINUTE;
 use super::timers::{Deadline, Lease, PendingCount};
-
-/// Largest drift between two clocks: 1 % (`docs/internals/spec.md`, section 3).
-const DRIFT_PER_MILLE: u32 = 10;
 
 impl LeaseClock {
     /// Starts all timers when this node begins to lead. A timer may end late, but never early. So each one is shortened only by
@@ -108,6 +106,6 @@ impl LeaseClock {
     /// passed on a machine with a slower clock.
     pub(super) fn with_drift(time: Millis) -> Duration {
         let time = Duration::from_millis(time.0);
-        time + time / 1_000 * DRIFT_PER_MILLE
+        time + time.mul_f64(CLOCK_DRIFT)
     }
 }

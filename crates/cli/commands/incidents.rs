@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use jiff::civil::{DateTime, date};
 use palisade_client::{CallError, Client};
 use palisade_core::ids::WallTime;
 use palisade_host::{Clock, SystemClock};
@@ -276,22 +277,12 @@ fn point_in_time(text: &str) -> Option<WallTime> {
 }
 
 /// Parses a time such as `2026-11-29T22:00:00Z`. This is the inverse of `wall_time`, which formats a time.
-///
-/// It needs no calendar code: formatted times sort in chronological order, so a binary search finds the second that `wall_time`
-/// formats as `text`. The search covers 1970 to the end of the year 9999.
 fn wall_time_from(text: &str) -> Option<WallTime> {
-    let is_well_formed =
-        text.len() == 20 && text.ends_with('Z') && text.bytes().filter(u8::is_ascii_digit).count() == 14;
-    let (mut low, mut high) = (0_u64, 253_402_300_799_u64);
-    while is_well_formed && low < high {
-        let middle = low + (high - low) / 2;
-        if wall_time(WallTime(middle * 1_000_000)).as_str() < text {
-            low = middle + 1;
-        } else {
-            high = middle;
-        }
-    }
-    (is_well_formed && wall_time(WallTime(low * 1_000_000)) == text).then_some(WallTime(low * 1_000_000))
+    let civil: DateTime = text.strip_suffix('Z')?.parse().ok()?;
+    let since_1970 = civil.duration_since(date(1970, 1, 1).into());
+    let time = WallTime(since_1970.as_micros().try_into().ok()?);
+    // jiff accepts more forms, and would silently turn the second 60 into 59.
+    (wall_time(time) == text).then_some(time)
 }
 
 #[cfg(test)]
@@ -306,6 +297,8 @@ mod tests {
         assert_eq!(of("1970-01-01T00:00:00Z"), at(0));
         assert_eq!(of("2000-02-29T00:00:00Z"), at(951_782_400));
         assert_eq!(of("2025-01-01T00:00:00Z"), at(1_735_689_600));
+        assert_eq!(of("9999-12-31T23:59:59Z"), at(253_402_300_799));
+        assert!(of("1969-12-31").is_err() && of("2016-12-31T23:59:60Z").is_err());
         for same in
             ["2025-01-01", " 2025-01-01 00:00 UTC", "2025-01-01t01:30:00.000+01:30", "2024-12-31T19:00-0500"]
         {

@@ -3,18 +3,12 @@
 //! Start with [`Node`], which builds and runs a node from a [`ServerConfig`]. A client's request passes through these modules:
 //!
 //! 1. `api` receives it.
-//! 2. `stream` passes it to the leader, through `forward` if another node leads.
+//! 2. `stream` passes it to the leader, through `relay` if another node leads.
 //! 3. On the leader, `coordinator` proposes it to the Raft log.
 //! 4. The *apply loop* applies the committed entry to the *lock table*, which is the replicated state machine. It sends the
-//!    response and any events to the clients (`observer`, `event_routes`).
+//!    response and any events to the clients (`tasks/observer.rs`).
 //!
-//! Other important modules:
-//!
-//! - `lease` measures time on the leader, and `lease_proposer` proposes the end of sessions and lock-delays.
-//! - `leadership_checks` confirms with a majority that this node still leads.
-//! - `fitness` notices that this node is unfit to lead, and hands over.
-//! - `watches` reports what happens to locks. It runs on every node.
-//! - `members` creates the cluster, and adds and removes nodes.
+//! The modules form layers, and each imports only those below it. `ARCHITECTURE.md` lists them in order.
 
 mod api;
 mod config;

@@ -4,7 +4,7 @@
 //! (docs/internals/spec.md, section 3). An earlier check isn't enough, because another node may have become the leader in between. One
 //! check runs at a time, and all requests that arrive meanwhile share the next one.
 //!
-//! This module only collects the waiting requests. `leadership::run_checks` performs the checks.
+//! This module only collects the waiting requests. `tasks::leadership::run_checks` performs the checks.
 
 use std::time::Duration;
 

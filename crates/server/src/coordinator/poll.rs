@@ -1,4 +1,4 @@
-//! Reads the news of a session at the leader (`news.rs`), for the call `poll`.
+//! Reads the news of a session at the leader (`session_news.rs`), for the call `poll`.
 //!
 //! The response comes from the lock table, so a repeated call misses nothing. Only the leader may tell a client of a grant,
 //! because it skips the lock-delay for grants that nobody was told of (`lease/unnotified.rs`).

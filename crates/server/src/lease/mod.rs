@@ -6,7 +6,7 @@
 //! add methods to `LeaseClock`.
 //!
 //! Nothing in this folder does I/O or uses the rest of the server, because `tests/search` compiles it too. The task that asks
-//! the clock what is due is `lease_proposer`.
+//! the clock what is due is `tasks/lease_proposer.rs`.
 
 mod applied_times;
 mod clock;

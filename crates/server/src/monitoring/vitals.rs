@@ -1,5 +1,5 @@
-//! Holds the latest measurements of this node's log, disk and links. The tasks in `fitness`, `links`, `storage_checks` and
-//! `members` write them. Requests, the readiness check and the status read them.
+//! Holds the latest measurements of this node's log, disk and links. The modules in `tasks` and `members` write them.
+//! Requests, the readiness check and the status read them.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,7 +24,7 @@ pub(crate) struct Vitals {
     pub(crate) storage: Mutex<StorageChecks>,
     /// What this node waits for before it can join or create its cluster.
     pub(crate) obstacle: Mutex<Option<Obstacle>>,
-    /// Describes the peer port if it listens on loopback while other members don't (`loopback.rs`).
+    /// Describes the peer port if it listens on loopback while other members don't (`tasks/loopback.rs`).
     pub(crate) loopback: Mutex<Option<String>>,
     /// The limits that were near when the status last read a large table.
     pub(crate) table_problems: tokio::sync::Mutex<Option<(Moment, Vec<v1::Problem>)>>,

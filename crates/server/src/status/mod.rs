@@ -1,6 +1,6 @@
 //! Collects the status of this node and of the cluster, and decides whether this node is ready.
 //!
-//! A *survey* asks each member for its own status. The module `health` derives from a `Survey` the state of the cluster and the
+//! A *survey* asks each member for its own status. From a `Survey`, `monitoring/health` derives the state of the cluster and the
 //! problems that `palisade doctor` reports.
 
 pub(crate) mod links;

@@ -2,7 +2,7 @@
 //! [`ClientQueue`] collects the responses.
 //!
 //! If this node leads, it handles the frames itself. Otherwise it forwards the frames of all its clients to the leader on one
-//! gRPC stream, the *relay* (`forward.rs`).
+//! gRPC stream, the *relay* (`relay/`).
 
 mod edge;
 mod intake;

@@ -2,7 +2,7 @@
 //!
 //! The apply loop adds *items* (responses and events) in log order, and the transport takes them out in frames. Adding never
 //! blocks, so the queue of a slow client grows. The *buffer* of a principal is the memory that this node allows for all its
-//! unread messages (`shares.rs`). These rules limit a queue:
+//! unread messages (`limits/principal_shares.rs`). These rules limit a queue:
 //!
 //! - If many items are unread, *hints* are dropped. These are events that only say that somebody waits for the client's lock.
 //! - If the buffer is more than half full, large responses that the client can request again are replaced by `OVERLOADED`.

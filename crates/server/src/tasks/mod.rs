@@ -1,4 +1,8 @@
-//! What a node runs in the background.
+//! What a node does in the background, one task per file. `Node::run_tasks` starts them. The exception is `observer`, which the
+//! apply loop calls for each entry.
+//!
+//! A task takes the `NodeState`, and the coordinator only if it acts on the leader's requests or leases. A check publishes its
+//! result in `Vitals`, where the status reads it. A task that finds a fatal problem reports a [`Failure`].
 
 pub(crate) mod credential_overlaps;
 pub(crate) mod dns;

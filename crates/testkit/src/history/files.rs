@@ -1,4 +1,4 @@
-//! Reads the history of real processes. `server/src/trace.rs` writes their entries, and `tests/suites/chaos` their calls.
+//! Reads the history of real processes. `server/src/node/trace.rs` writes their entries, and `tests/suites/chaos` their calls.
 
 use std::collections::BTreeMap;
 use std::error::Error;

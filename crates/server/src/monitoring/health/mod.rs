@@ -1,6 +1,6 @@
 //! Derives the state of the cluster and its problems from the status of all members.
 //!
-//! A [`Survey`] is what one node got when it asked all members for their status. `status.rs` collects it, and everything here
+//! A [`Survey`] is what one node got when it asked all members for their status. `status/` collects it, and everything here
 //! is a pure function of it. `palisade status`, `palisade doctor` and the metric `palisade_problems` all use
 //! [`Survey::problems`]. `docs/operate/doctor.md` has a row for each [`Code`].
 

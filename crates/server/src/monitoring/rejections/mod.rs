@@ -4,7 +4,7 @@
 //! The leader keeps one *sum* for each holder and resource: the number of writes, and the times of the first and the last one.
 //! `Rejections` has these sums in memory, and the leader answers all reads from there.
 //!
-//! `coordinator/rejections.rs` copies changed sums to the lock table through the log, so that a new leader can start from them.
+//! `tasks/reports.rs` copies changed sums to the lock table through the log, so that a new leader can start from them.
 //! Storms aren't copied, so a new leader has to detect them again.
 
 mod late_writes;

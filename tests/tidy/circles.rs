@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Text, assert_none, sources};
 
 /// Imports that are allowed although they are part of a cycle: the importing module, the imported module, and the reason.
-const ALLOWED_IMPORTS: [(&str, &str, &str); 2] = [
+pub(super) const ALLOWED_IMPORTS: [(&str, &str, &str); 2] = [
     (
         "core::reply",
         "core::event",
@@ -124,15 +124,21 @@ impl<'a> Modules<'a> {
     }
 }
 
-/// Returns a problem for each import between two folders that is part of a cycle.
-fn check(files: &[Text], allowed: &[(&str, &str, &str)]) -> Vec<String> {
+/// Returns the modules that each module imports, without the `allowed` imports.
+pub(super) fn imports(files: &[Text], allowed: &[(&str, &str, &str)]) -> BTreeMap<String, BTreeSet<String>> {
     let modules = Modules::new(files);
-    let imports = |from: &String| {
+    let of_module = |from: &String| {
         let mut used = modules.imports(from);
         used.retain(|to| !allowed.iter().any(|(a, b, _)| from == a && to == b));
         (from.clone(), used)
     };
-    let imports: BTreeMap<_, _> = modules.files.keys().map(imports).collect();
+    modules.files.keys().map(of_module).collect()
+}
+
+/// Returns a problem for each import between two folders that is part of a cycle.
+fn check(files: &[Text], allowed: &[(&str, &str, &str)]) -> Vec<String> {
+    let modules = Modules::new(files);
+    let imports = imports(files, allowed);
     let reaches = |from: &String, to: &String| {
         let (mut seen, mut to_visit) = (BTreeSet::from([from]), vec![from]);
         while let Some(at) = to_visit.pop() {

@@ -9,6 +9,7 @@ mod circles;
 mod dependencies;
 mod files;
 mod invariants;
+mod layers;
 mod lengths;
 mod manual;
 mod pages;

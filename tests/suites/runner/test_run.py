@@ -110,3 +110,24 @@ def test_upgrade_installs_the_tools_of_each_client():
     assert clients
     for name in clients:
         assert tools[name] - tools["upgrade"] == set(), name
+
+
+def test_the_list_shows_each_step_once_under_a_heading():
+    listed = subprocess.run([REPOSITORY / ".ci/run", "--list"], check=True, capture_output=True, text=True).stdout
+    declared = re.findall(r"^(?:step|suite) (\S+)", (REPOSITORY / ".ci/steps").read_text(), re.MULTILINE)
+    # The workflow all.yml reads the names in the same way.
+    assert sorted(re.findall(r"^\S+", listed, re.MULTILINE)) == sorted(declared), "give each step one topic in .ci/steps"
+    assert listed.split()[:4] == ["---", "Cluster", "---", "test"]
+
+
+@pytest.mark.parametrize(("program", "is_usable"), [("echo protoc-gen-go v1.28.1", True), ("cat; exit 1", False)])
+def test_protoc_gen_go_without_a_version_flag_counts_as_missing(program, is_usable, tmp_path):
+    (tmp_path / "protoc-gen-go").write_text(f"#!/bin/sh\n{program}\n")
+    (tmp_path / "protoc-gen-go").chmod(0o755)
+    script = f"PATH={tmp_path}:$PATH; source .ci/tools; has protoc-gen-go"
+    assert (subprocess.run(["bash", "-c", script], cwd=REPOSITORY, check=False).returncode == 0) == is_usable
+
+
+@pytest.mark.parametrize(("folder", "path"), [(".", "benches/peers/compare"), ("benches/peers", "./compare")])
+def test_the_benchmark_shows_its_help_from_any_folder(folder, path):
+    assert "--backends" in subprocess.check_output([path, "--help"], cwd=REPOSITORY / folder, text=True)

@@ -1,5 +1,11 @@
-"""Lists the public names of the packaged Rust crates with their signatures, from the JSON output of rustdoc."""
+"""Lists the public names of the packaged Rust crates with their signatures, from the JSON output of rustdoc.
 
+Programs match on enums and write struct literals, so an addition can break them too. Each type that allows this gets a line with
+all its members, such as `v1::BackupRequest has only ['cursor', 'with_jobs']`. A type with `#[non_exhaustive]` or a private field gets
+no such line, and may grow.
+"""
+
+import ast
 import functools
 import json
 import os
@@ -8,10 +14,6 @@ import tempfile
 from pathlib import Path
 
 CRATES = ["palisade_client", "palisade_fence", "palisade_core", "palisade_host", "palisade_proto", "palisade_schema"]
-# Programs match on the enums of these crates, and write literals of their structs. So an addition can break them, too.
-EXHAUSTIVE = ("palisade_client::", "palisade_fence::")
-# The code in these modules is generated from the protos, which buf compares.
-GENERATED = ("palisade_proto::v1", "palisade_proto::raft")
 # The compiler implements these traits, but no stable program can name them.
 UNSTABLE_TRAITS = {"Freeze", "StructuralPartialEq", "UnsafeUnpin"}
 
@@ -40,6 +42,23 @@ def public_names(checkout, target):
 def read_names(target, names):
     crates = {name: json.loads((target / f"doc/{name}.json").read_text()) for name in names}
     return sorted({line for name, crate in crates.items() for line in Crate(crates, name).lines(crate["root"], name)})
+
+
+def exhaustive_types(lines: list[str]) -> dict[str, set[str]]:
+    """Returns the members of each struct, enum and variant that a program can spell out in full."""
+    parts = (line.partition(" has only ") for line in lines)
+    return {path: set(ast.literal_eval(members)) for path, _, members in parts if members}
+
+
+def grown_types(released: list[str], current: list[str]) -> list[str]:
+    """Describes the types whose literals or exhaustive matches compile with the release, but now lack a member."""
+    paths, exhaustive, found = set(current), exhaustive_types(current), []
+    for path, members in exhaustive_types(released).items():
+        if path in exhaustive and exhaustive[path] - members:
+            found.append(f"{path} has gained {', '.join(sorted(exhaustive[path] - members))}")
+        elif path in paths and path not in exhaustive:
+            found.append(f"{path} has gained #[non_exhaustive] or a hidden member")
+    return found
 
 
 def show(node):
@@ -87,7 +106,7 @@ class Crate:
             yield from self.lines_of_other_crate(number, path)
             return
         item, kind, inner = self.item(number)
-        if kind == "module" and path not in GENERATED:
+        if kind == "module":
             yield from self.members(inner["items"], path)
         elif kind == "function":
             yield f"{path}: {signature(inner)}"
@@ -130,9 +149,9 @@ class Crate:
         layout = inner.get("kind", inner)
         layout = {} if isinstance(layout, str) else layout.get("plain") or layout.get("struct") or layout
         numbers = layout.get("variants") or layout.get("fields") or layout.get("tuple") or []
-        yield from self.members(filter(None, numbers), path)
+        yield from self.members([number for number in numbers if number is not None], path)
         has_hidden = None in numbers or layout.get("has_stripped_fields") or layout.get("has_stripped_variants")
-        if path.startswith(EXHAUSTIVE) and not has_hidden and "non_exhaustive" not in item["attrs"]:
+        if not has_hidden and "non_exhaustive" not in item["attrs"]:
             yield f"{path} has only {sorted(self.item(number)[0]['name'] for number in numbers)}"
 
     def implementation(self, inner, path):

@@ -32,7 +32,10 @@ def output(*command, **options):
 def test_rust(release):
     # The step `clippy` has checked the dependencies in this folder.
     current = rust_api.public_names(REPOSITORY, TARGET.resolve())
-    assert_kept(recorded(release, "rust.json"), current, "Rust items")
+    released = recorded(release, "rust.json")
+    grown = rust_api.grown_types(released, current)
+    assert not grown, "\n".join(["these released Rust types must not grow (see CONTRIBUTING.md); add a new type instead:", *grown])
+    assert_kept(released, current, "Rust items")
 
 
 @functools.cache

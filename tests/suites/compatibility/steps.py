@@ -5,6 +5,7 @@ The tests don't play this list, but the copies that were recorded. replay.py exp
 Append new steps, and leave the earlier ones as they are. Then the next release shares a run with the last one (playback.py).
 """
 
+import json
 import shlex
 
 HOLDER, OTHER, SIMPLE, LOST = (f"the key of the session {name}".ljust(32, ".") for name in "abcd")
@@ -250,4 +251,47 @@ MEASURING = [
     read("bench check --tasks 2 --duration 200ms --rate 100 --connections 3 --unique-names"),
 ]
 
-STEPS = SETUP + READS + CHANGES + BUCKETS + POSTGRES + JOBS + HANDOVER + REPORT_ONLY + MEASURING
+DAY_US = 24 * HOUR * 1000
+GAPS = "the key of a job with a gap".ljust(32, ".")
+
+
+def start_on_day(day):
+    """Starts a daily job on a day of January 1970. The command line can't choose the time of a start."""
+    schedule = {"expression": "@daily", "zone": "UTC", "tick": (day - 1) * DAY_US, "due": day * DAY_US, "grace": HOUR}
+    metadata = f"\npalisade-job: {json.dumps({'schedule': schedule})}\npalisade-once: day {day}"
+    key, name = f"{GAPS}{day}", f"day{day}"
+    record = {"key": key, "number": 1, "token": f"${{{name}.token}}", "lock": "gaps", "checkpoint": f'["day {day}"]', "revision": 1}
+    return [
+        post("lock", name, key=key, lock="gaps", ttl_ms=HOUR, metadata=metadata),
+        post("set_checkpoint", f"the record of day {day}", **record),
+        post("unlock", f"the end of day {day}", key=key),
+    ]
+
+
+WHOLE_JOBS = [
+    *start_on_day(2),
+    *start_on_day(5),
+    get("/v1/list_runs?lock=gaps"),
+    read("jobs gaps"),
+    run("lock overtaking --schedule @yearly --skip-overtaken -- env"),
+    post("backup", "whole", cursor="", with_jobs=True),
+    post("restore", "whole again", lines="${whole.lines}"),
+]
+
+PAUSED = "the key of a paused holder".ljust(32, ".")
+LATE_WRITES = [
+    {"lock": "paused", "token": "${paused.token}", "client": "paused", "count": 1, "first_at_us": 1, "last_at_us": 9 * DAY_US},
+    {"lock": "paused", "token": "${repeating.token}", "client": "next", "count": 1, "first_at_us": DAY_US, "last_at_us": DAY_US},
+]
+# A holder pauses until its lease has ended. Its successor repeats the run, and a resource accepts its late write.
+INCIDENT = [
+    post("lock", "paused", key=PAUSED, lock="paused", ttl_ms=2000, lock_delay_ms=0, metadata="\npalisade-once: monday"),
+    post("lock", "repeating", key=PAUSED + "2", lock="paused", ttl_ms=HOUR, wait=True, metadata="\npalisade-once: monday"),
+    post("unlock", "the end of the repeated run", key=PAUSED + "2"),
+    post("poll", "the report of the pause", key=PAUSED, wait_ms=1, pause_ms=5000, remaining_ms=0),
+    post("report_rejections", "a late write", resource="db", accepted=LATE_WRITES),
+    get("/v1/list_incident_details?prefix=paused") | {"pause": 2},
+    read("incidents"),
+]
+
+STEPS = SETUP + READS + CHANGES + BUCKETS + POSTGRES + JOBS + HANDOVER + REPORT_ONLY + MEASURING + WHOLE_JOBS + INCIDENT

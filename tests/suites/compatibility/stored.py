@@ -119,7 +119,8 @@ def reads():
     yield from (("get_history", {"lock": lock}) for lock in stored_history.LOCKS)
     for part in PARTS:
         yield "list_writes", {"lock": f"{part}/held"}
-        yield from (("list_runs", {"lock": lock}) for lock in [f"{part}/daily", *stored_jobs.locks(part)])
+        jobs = [f"{part}/daily", *stored_jobs.locks(part), *stored_jobs.timeline_locks(part)]
+        yield from (("list_runs", {"lock": lock}) for lock in jobs)
         own = [f"{part}/{name}" for name in ("held", "pool", "read", "released", "broken", "expired")]
         for lock in [*own, *recipes.locks(part)]:
             yield from ((read, {"lock": lock}) for read in ("get_lock", "get_history"))
@@ -191,6 +192,16 @@ def check_checkpoint(cluster, part):
     cluster.run("--context", cluster.data / f"{part}-worker.json", "lock", f"{part}/held", "--checkpoint", "sh", "-c", script)
 
 
+def check_whole_jobs(cluster, part, facts):
+    """Checks that the restored jobs have their schedules, options, timelines and older keys."""
+    expected = stored_jobs.restored_parts(facts["reads"], part)
+    assert expected.keys() >= set(stored_jobs.timeline_locks(part))
+    found = {lock: stored_jobs.job(cluster, lock) for lock in expected}
+    assert not (lost := differences(expected, found)), "\n".join(lost)
+    stored_jobs.check_older_keys(cluster, part, facts["holders"][part]["jobs"])
+    stored_jobs.check_tick(cluster, f"{part}/jobs/late")
+
+
 def check_backup(program, folder):
     """Checks that each stopped node has all items of the backup, and that a new cluster restores them."""
     items = backup_items(folder / "backup.jsonl")
@@ -208,7 +219,11 @@ def check_backup(program, folder):
         assert not (lost := differences(settings, cluster.call("get_settings"))), "\n".join(lost)
         for part in PARTS:
             check_checkpoint(cluster, part)
+            jobs = facts["holders"][part].get("jobs", {})
+            # This comes first, because the other checks run jobs.
+            if stored_jobs.has_timelines(jobs):
+                check_whole_jobs(cluster, part, facts)
             if has_recipes(facts["holders"][part]):
                 recipes.check_once(cluster, part)
-            if jobs := facts["holders"][part].get("jobs"):
+            if jobs:
                 stored_jobs.check_scheduled_key(cluster, part, jobs)

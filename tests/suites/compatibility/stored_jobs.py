@@ -12,10 +12,19 @@ DAY_MS = 86_400_000
 SCHEDULE = ["--schedule", "CRON_TZ=Asia/Tokyo 30 4 2 1 *", "--grace", "36500d"]
 # The key that has left the record of each job. The second one can recur, so only `--keep-keys` keeps it for more than 15 min.
 OLDER_KEYS = {"backfill": "2020-01-01", "import": "orders-1.csv"}
+# From cluster version 7 on, a job keeps this key although it could be a time of day.
+MONTH_KEY = "shop7-202001"
+# What a backup with whole jobs restores. The other fields of a job come from its runs.
+RESTORED_FIELDS = ["schedule", "late", "last_key", "keeps_keys", "keeps_month_keys"]
 
 
 def locks(part):
     return [f"{part}/jobs/{name}" for name in ("scheduled", "late", "cut", "running", "plain", "deleted", *OLDER_KEYS)]
+
+
+def timeline_locks(part):
+    """Returns the jobs that show what cluster version 7 has added."""
+    return [f"{part}/jobs/{name}" for name in ("early", "times", "months")]
 
 
 def midnight_us(day):
@@ -66,6 +75,24 @@ def fill_late(cluster, lock):
     cluster.call("break_lock", lock=lock, token=token, lock_delay_ms=0)
     stored = job(cluster, lock)
     assert (stored["late"], stored["schedule"]["missed_at_us"]) == (True, midnight_us(2)), stored
+    assert stored["schedule"]["skipped_times"] == [{"first_at_us": midnight_us(2), "resumed_at_us": midnight_us(5)}]
+
+
+def fill_timelines(cluster, part):
+    """Stores a key that was recorded two centuries early, a job that once had times of day as keys, and an older month key."""
+    early, times, months = timeline_locks(part)
+    schedule = {
+        "expression": "@daily",
+        "zone": "UTC",
+        "tick": midnight_us(73_049),
+        "due": midnight_us(73_050),
+        "grace": 36_500 * DAY_MS,
+    }
+    run(cluster, early, label("2220-01-01T00:00:00Z", schedule=schedule), ["2220-01-01T00:00:00Z"])
+    assert job(cluster, early)["schedule"]["early_keys"] == ["2220-01-01T00:00:00Z"]
+    run(cluster, times, label("2020-01-02"), ["193000", "194500"], ["2020-01-02"])
+    run(cluster, months, label("shop7-202002"), [MONTH_KEY], ["shop7-202002"])
+    assert [job(cluster, lock)["keeps_month_keys"] for lock in (times, months)] == [False, True]
 
 
 def fill(cluster, part):
@@ -82,7 +109,8 @@ def fill(cluster, part):
     cluster.run("lock", imports, "--once", OLDER_KEYS["import"], "--keep-keys", "true")
     run(cluster, imports, label("orders-2.csv"), ["orders-2.csv"])
     run(cluster, backfill, label("2020-01-02"), [OLDER_KEYS["backfill"]], ["2020-01-02"])
-    return {"scheduled": job(cluster, scheduled)["last_key"], "running": session}
+    fill_timelines(cluster, part)
+    return {"scheduled": job(cluster, scheduled)["last_key"], "running": session, "month": MONTH_KEY}
 
 
 def check_scheduled_key(cluster, part, known):
@@ -110,9 +138,25 @@ def check_running(cluster, lock, key):
     assert (ended["keeps_keys"], ended["successes"]) == (True, [True]), ended
 
 
+def check_older_keys(cluster, part, known):
+    keys = OLDER_KEYS | ({"months": known["month"]} if has_timelines(known) else {})
+    for name, key in keys.items():
+        assert cluster.run("lock", f"{part}/jobs/{name}", "--once", key, "echo", "ran") == "", f"the job must remember {key}"
+
+
+def has_timelines(known):
+    """Returns whether the release had cluster version 7, whose backups contain whole jobs."""
+    return "month" in known
+
+
+def restored_parts(reads, part):
+    """Returns what a restore must bring back of each job that has recorded a key. `reads` are the answers of the release."""
+    jobs = [answer["job"] for read, fields, answer in reads if read == "list_runs" and fields["lock"].startswith(f"{part}/")]
+    return {job["lock"]: {name: job[name] for name in RESTORED_FIELDS} for job in jobs if job and job["last_key"]}
+
+
 def check(cluster, part, known):
     check_scheduled_key(cluster, part, known)
     check_tick(cluster, f"{part}/jobs/late")
     check_running(cluster, f"{part}/jobs/running", known["running"])
-    for name, key in OLDER_KEYS.items():
-        assert cluster.run("lock", f"{part}/jobs/{name}", "--once", key, "echo", "ran") == "", f"the job must remember {key}"
+    check_older_keys(cluster, part, known)

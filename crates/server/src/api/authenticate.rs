@@ -23,8 +23,8 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{Api, client_of, http, operations};
 use crate::api::port;
 use crate::error;
-use crate::state::dns::no_leader_error;
-use crate::state::{Authenticated, NodeState};
+use crate::node_state::dns::no_leader_error;
+use crate::node_state::{Authenticated, NodeState};
 
 /// A request waits at most this long until the node has caught up with the leader.
 const CATCH_UP_WAIT: Duration = Duration::from_secs(1);

@@ -26,7 +26,7 @@ use super::{Api, authenticate, batch, client_of, console, kubernetes, openapi, o
 use crate::error;
 use crate::limits::principal_shares::Counted;
 use crate::monitoring::metrics;
-use crate::state::Authenticated;
+use crate::node_state::Authenticated;
 
 /// Resources may cache the public keys for this time, in seconds.
 const KEYS_MAX_AGE_S: u32 = 300;

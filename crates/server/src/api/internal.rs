@@ -15,8 +15,8 @@ use super::Api;
 use crate::coordinator::StreamKind;
 use crate::coordinator::operation::Limit;
 use crate::error;
+use crate::node_state::dns::no_leader_error;
 use crate::security::signer::Signed;
-use crate::state::dns::no_leader_error;
 use crate::stream::EdgeStream;
 
 /// How long a call waits for the leader's first response. The slowest request, a removal of nodes, needs several log entries.

@@ -50,8 +50,8 @@ pub(crate) use self::batch::RELEASES_BYTES_MAX;
 use crate::coordinator::Coordinator;
 use crate::error;
 use crate::limits::address_rates::Rates;
+use crate::node_state::NodeState;
 use crate::security::signer::SigningThreads;
-use crate::state::NodeState;
 use crate::stream::Router;
 use crate::watches::Watches;
 

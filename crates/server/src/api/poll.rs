@@ -14,7 +14,7 @@ use super::Api;
 use crate::coordinator::session_news::Latest;
 use crate::coordinator::{Coordinator, log_index};
 use crate::error;
-use crate::state::dns::no_leader_error;
+use crate::node_state::dns::no_leader_error;
 
 const WAIT_MS_MAX: u64 = 60_000;
 /// How often a waiting call checks that this node reaches a leader. It fails at the second check in a row that finds none, so

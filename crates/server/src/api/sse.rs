@@ -15,7 +15,7 @@ use tonic::Status;
 use super::Api;
 use super::http::problem;
 use crate::error;
-use crate::state::Authenticated;
+use crate::node_state::Authenticated;
 
 /// After this time in milliseconds, a browser that lost its stream opens a new one.
 const RETRY_MS: u32 = 1_000;

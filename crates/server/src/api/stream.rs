@@ -13,7 +13,7 @@ use super::Api;
 use crate::coordinator::StreamKind;
 use crate::coordinator::operation::{Limit, Operation};
 use crate::error;
-use crate::state::Authenticated;
+use crate::node_state::Authenticated;
 use crate::stream::{EdgeStream, Frames};
 use crate::watches::{self, FloorFormat, StreamFormat, WatchFormat};
 

@@ -1,4 +1,4 @@
-//! Applies the checks of `state/authorize.rs` to the requests on a client stream.
+//! Applies the checks of `node_state/authorize.rs` to the requests on a client stream.
 
 use palisade_core::ids::RequestNumber;
 use palisade_core::rights::Rights;

@@ -21,8 +21,8 @@ use crate::error;
 use crate::lease::{LeaseClock, Untold};
 use crate::monitoring::process_health::ProcessHealth;
 use crate::monitoring::rejections::Rejections;
-use crate::state::Serving;
-use crate::state::member_progress::Progress;
+use crate::node_state::Serving;
+use crate::node_state::member_progress::Progress;
 
 /// None of this is replicated. The next leader builds its own from the lock table and from its clients.
 pub(crate) struct LeaderState {

@@ -52,8 +52,8 @@ pub use self::bind::hash_key;
 use self::leader::LeaderState;
 use self::leadership_checks::LeadershipChecks;
 use self::session_news::News;
+use crate::node_state::NodeState;
 use crate::security::signer::{SequencerVerifier, VerificationQueue};
-use crate::state::NodeState;
 
 /// Maximum number of verified sequencers that a node caches.
 const CACHED_SEQUENCERS: usize = 65_536;

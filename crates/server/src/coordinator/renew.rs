@@ -27,7 +27,7 @@ use super::reads::millis;
 use super::{Call, ClientStream, Coordinator};
 use crate::error;
 use crate::lease::{PendingActivity, Proof};
-use crate::state::Serving;
+use crate::node_state::Serving;
 
 /// Maximum number of sessions in one keepalive.
 const SESSIONS_MAX: usize = 65_536;

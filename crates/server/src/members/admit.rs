@@ -12,7 +12,7 @@ use palisade_raft::{Members, PeerNode};
 use tonic::Status;
 
 use super::policy::GONE_AFTER;
-use crate::state::NodeState;
+use crate::node_state::NodeState;
 
 /// Maximum number of voters and learners. The leader sends every entry to each of them.
 pub(crate) const MEMBERS_MAX: usize = 16;

@@ -19,7 +19,7 @@ use palisade_raft::PeerNode;
 
 use super::error::JoinError;
 use crate::config::ServerConfig;
-use crate::state::NodeState;
+use crate::node_state::NodeState;
 
 /// Maximum difference between the clocks of initial members, in microseconds. The latest clock determines the token base,
 /// which never changes. If that clock is far ahead, a cluster that replaces this one later could start with lower tokens.

@@ -24,7 +24,7 @@ use super::state_log::StateLog;
 use super::{bootstrap, incarnations};
 use crate::config::ServerConfig;
 use crate::monitoring::vitals::Obstacle;
-use crate::state::NodeState;
+use crate::node_state::NodeState;
 
 /// After its start, a node waits at most this long for the responses of the others before it takes part in elections. The
 /// responses show whether its disk is an old copy, for example a restored VM snapshot. Such a node has forgotten entries that it

@@ -4,7 +4,7 @@
 //! - `bootstrap` creates the cluster if there is none yet.
 //! - `admit` handles the requests to join at the leader, and adds new nodes as learners.
 //! - `policy` decides which members should be voters. It has only pure functions.
-//! - `voters` runs on the leader, and carries out the decisions of `policy`. It learns from `state/member_progress.rs` which
+//! - `voters` runs on the leader, and carries out the decisions of `policy`. It learns from `node_state/member_progress.rs` which
 //!   members keep up with the log.
 //!
 //! The membership is stored only in the Raft log, so a new leader continues a change where the old one stopped.

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::bootstrap;
 use crate::config::ServerConfig;
 use crate::monitoring::vitals::Obstacle;
-use crate::state::NodeState;
+use crate::node_state::NodeState;
 
 /// A shorter wait isn't logged, because it is normal at every start.
 const WAIT_MIN: Duration = Duration::from_secs(1);

@@ -13,8 +13,8 @@ use tokio::time::{Instant, sleep};
 
 use super::policy::{self, Member, Step, View};
 use crate::error;
-use crate::state::NodeState;
-use crate::state::member_progress::MEASURE_EVERY;
+use crate::node_state::NodeState;
+use crate::node_state::member_progress::MEASURE_EVERY;
 
 /// If `policy` doesn't allow an admin's request, the leader retries for this time before it refuses. So a node that was just
 /// started has time to catch up.

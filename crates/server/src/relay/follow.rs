@@ -18,7 +18,7 @@ use tonic::{Request, Status, Streaming};
 
 use super::forward::MESSAGE_BYTES_MAX;
 use crate::coordinator::Coordinator;
-use crate::state::NodeState;
+use crate::node_state::NodeState;
 use crate::stream::{Route, Router};
 
 /// Frames of clients that can wait to be sent to the leader.

@@ -27,7 +27,7 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::coordinator::{ClientStream, Coordinator, Deliver, StreamKind};
 use crate::limits::principal_shares::{Buffered, Share};
 use crate::members;
-use crate::state::Serving;
+use crate::node_state::Serving;
 use crate::status;
 use crate::stream::{FRAME_BYTES, LARGE_BYTES, Router, refuse_without_room};
 

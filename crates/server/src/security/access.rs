@@ -1,5 +1,5 @@
 //! Describes which session and which right a caller needs for an operation. Each row of the table in `api/operations.rs` has an
-//! `Access`, and `state/authorize.rs` enforces it.
+//! `Access`, and `node_state/authorize.rs` enforces it.
 
 use std::fmt::Debug;
 

@@ -14,7 +14,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request};
 
 use crate::monitoring::vitals::Links;
-use crate::state::NodeState;
+use crate::node_state::NodeState;
 
 /// More than a jumbo frame.
 pub(crate) const PADDING_BYTES: usize = 10_000;

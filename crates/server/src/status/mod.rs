@@ -23,7 +23,7 @@ use crate::monitoring::health::{
     Member, Survey, WAITS_FOR_DISK, WAITS_FOR_ROOM, WITHOUT_QUORUM, limits, timing,
 };
 use crate::monitoring::vitals::Links;
-use crate::state::{NodeState, dns};
+use crate::node_state::{NodeState, dns};
 use crate::stream::Router;
 
 /// A peer that doesn't respond within this time counts as unreachable.

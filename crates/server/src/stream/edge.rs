@@ -27,8 +27,8 @@ use super::io_threads::Wakeups;
 use crate::coordinator::operation::Operation;
 use crate::coordinator::{ClientStream, Coordinator, Deliver, StreamKind};
 use crate::error;
-use crate::state::NodeState;
-use crate::state::dns::no_leader_error;
+use crate::node_state::NodeState;
+use crate::node_state::dns::no_leader_error;
 
 /// The destination of the frames of clients.
 #[derive(Clone)]

@@ -15,7 +15,7 @@ use palisade_core::command::{AccessChange, ChangeAccess, Command};
 use palisade_core::ids::Principal;
 use palisade_host::Moment;
 
-use crate::state::NodeState;
+use crate::node_state::NodeState;
 
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 

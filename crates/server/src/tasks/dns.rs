@@ -6,8 +6,8 @@ use std::time::Duration;
 use palisade_host::dns;
 use tokio::time::sleep;
 
-use crate::state::NodeState;
-use crate::state::dns::{describe, other_members};
+use crate::node_state::NodeState;
+use crate::node_state::dns::{describe, other_members};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 const LOOK_UP_EVERY: Duration = Duration::from_secs(10);

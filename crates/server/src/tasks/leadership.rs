@@ -18,8 +18,8 @@ use tokio::time::Instant;
 use super::upgrade;
 use crate::coordinator::Coordinator;
 use crate::error::NotConfirmed;
+use crate::node_state::NodeState;
 use crate::relay::follow;
-use crate::state::NodeState;
 use crate::stream::{Route, Router};
 
 /// The pause after the first failed proposal of `Bootstrap` or `LeaderReady`. It doubles with each further failure.

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use tonic::transport::Channel;
 
 use crate::monitoring::vitals::Links;
-use crate::state::NodeState;
+use crate::node_state::NodeState;
 use crate::status::links::{PADDING_BYTES, TIMES_KEPT, echo, other_voters};
 
 const TEST_EVERY: Duration = Duration::from_secs(2);

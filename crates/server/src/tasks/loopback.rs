@@ -13,7 +13,7 @@ use palisade_host::names::resolve;
 use tokio::time::sleep;
 
 use crate::monitoring::health::LISTEN_BEYOND_LOOPBACK;
-use crate::state::NodeState;
+use crate::node_state::NodeState;
 
 /// The pause after a failed lookup. In a first installation, the other machines may not have their DNS records yet.
 const RETRY: Duration = Duration::from_secs(10);

@@ -8,7 +8,7 @@ use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
 use crate::api::SERVICE;
-use crate::state::NodeState;
+use crate::node_state::NodeState;
 use crate::status;
 use crate::stream::Router;
 

@@ -7,7 +7,7 @@ use palisade_core::command::{Command, RecordReports};
 use palisade_raft::LoadLevel;
 
 use crate::monitoring::rejections::Rejections;
-use crate::state::NodeState;
+use crate::node_state::NodeState;
 
 /// Minimum time between two log entries with reports.
 const RECORD_INTERVAL: Duration = Duration::from_secs(1);

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::config::Storage;
 use crate::monitoring::vitals::RunningCheck;
-use crate::state::NodeState;
+use crate::node_state::NodeState;
 
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// A flush of the log that is younger than this makes one for the check needless.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use palisade_core::command::{ClusterVersion, Command, SetVersion};
 
-use crate::state::NodeState;
+use crate::node_state::NodeState;
 use crate::status;
 use crate::stream::Router;
 

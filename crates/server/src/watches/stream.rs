@@ -26,7 +26,7 @@ use super::spread::{BufferClosed, Item, Watcher};
 use super::stream_format::{ENTRY_BYTES_MAX, StreamFormat};
 use crate::error;
 use crate::limits::principal_shares::{Buffered, Share};
-use crate::state::{Authenticated, NodeState};
+use crate::node_state::{Authenticated, NodeState};
 use crate::stream::Router;
 
 /// Maximum number of messages that wait for the transport.

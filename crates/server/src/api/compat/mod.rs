@@ -27,7 +27,7 @@ use super::document::{JSON, add_error_headers, document};
 use super::table::LeaderRequest;
 use super::{Api, http};
 use crate::api::port::CountAs;
-use crate::state::Authenticated;
+use crate::node_state::Authenticated;
 
 /// All paths below `/v1/`, except `watch`, which today's API has as well.
 const PATHS: &str = "sessions sessions/open sessions/keepalive sessions/close locks locks/who locks/acquire locks/release \

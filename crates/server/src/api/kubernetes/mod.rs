@@ -29,7 +29,7 @@ use self::sender::Sender;
 use super::document::{JSON, document};
 use super::{Api, input};
 use crate::error;
-use crate::state::Authenticated;
+use crate::node_state::Authenticated;
 
 pub(super) fn routes() -> Routes<Api> {
     let paths = ["/api", "/api/", "/api/{*rest}", "/apis", "/apis/", "/apis/{*rest}"];

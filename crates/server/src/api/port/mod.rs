@@ -33,7 +33,7 @@ use self::unread_body::BodyWatch;
 use crate::config::ServerConfig;
 use crate::error;
 use crate::limits::principal_shares::{Counted, Permit, Share};
-use crate::state::{Authenticated, NodeState};
+use crate::node_state::{Authenticated, NodeState};
 
 /// Maximum number of connections to the peer port. Each peer needs a few.
 pub(crate) const PEER_CONNECTIONS_MAX: usize = 128;

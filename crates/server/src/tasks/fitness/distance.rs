@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use super::hand_over::{Handovers, Unfit};
-use crate::state::NodeState;
+use crate::node_state::NodeState;
 use crate::status::links;
 
 const TICK: Duration = Duration::from_millis(500);

@@ -13,7 +13,7 @@ use palisade_host::Moment;
 use parking_lot::Mutex;
 
 use super::successors;
-use crate::state::NodeState;
+use crate::node_state::NodeState;
 
 /// The shortest time between two handovers of a node that is often paused. If the node is elected again during this time, it stays
 /// the leader even if it is slow.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use palisade_host::PauseMeter;
 
 use super::hand_over::{Handovers, Unfit};
-use crate::state::NodeState;
+use crate::node_state::NodeState;
 
 /// The leader sleeps for this time, again and again, and measures how late it wakes up. A CPU quota usually stops a process for
 /// up to 100 ms at a time, so longer sleeps would hide such pauses.

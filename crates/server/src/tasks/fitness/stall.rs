@@ -10,7 +10,7 @@ use palisade_raft::Role;
 
 use super::hand_over::{Handovers, Unfit};
 use crate::coordinator::Coordinator;
-use crate::state::NodeState;
+use crate::node_state::NodeState;
 
 const TICK: Duration = Duration::from_millis(250);
 /// How long a node may wait for an entry, or a leader for its disk.

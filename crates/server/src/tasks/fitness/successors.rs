@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use palisade_core::ids::NodeId;
 
-use crate::state::NodeState;
+use crate::node_state::NodeState;
 use crate::status;
 
 /// The number of status requests that show how evenly another node responds.

@@ -4,191 +4,25 @@
 //! Clients send *frames*. A frame has any number of requests, and a keepalive if one is due. The *relay* is the stream on which a
 //! follower forwards the frames of all its clients.
 //!
-//! The *generation* counts how often this node's route to the leader has changed. After each change, the node sends the new
-//! generation to its clients, and they repeat their unanswered requests. So the node doesn't have to keep these requests.
-//! `Caller::generation` is unrelated: it belongs to an access token.
-//!
-//! Start reading at `Router`, which knows the route, and at `EdgeStream::frame`, which handles one frame.
+//! Start reading at `EdgeStream::frame`, which handles one frame. `router.rs` knows the route, and explains its *generation*.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use palisade_core::access::Caller;
 use palisade_proto::raft::v1::{RelayFrame, relay_frame};
 use palisade_proto::v1::{self, ClientFrame, request::Op};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 
 use super::ClientQueue;
-use super::intake::{Intake, Lane};
-use super::io_threads::Wakeups;
+use super::intake::Lane;
+use super::router::{CurrentRoute, Route, Router};
 use crate::coordinator::operation::Operation;
 use crate::coordinator::{ClientStream, Coordinator, Deliver, StreamKind};
 use crate::error;
-use crate::node_state::NodeState;
 use crate::node_state::dns::no_leader_error;
-
-/// The destination of the frames of clients.
-#[derive(Clone)]
-pub(crate) enum Route {
-    /// No leader is known, or it doesn't serve yet.
-    NoLeader,
-    /// This node leads and serves.
-    Local,
-    /// Another node leads. This relay takes the frames to it.
-    Remote(mpsc::Sender<RelayFrame>),
-}
-
-impl Route {
-    /// Returns the client addresses of all members. A node without a leader returns none, because it may have been removed from
-    /// the cluster.
-    fn members(&self, state: &NodeState) -> Vec<String> {
-        if matches!(self, Self::NoLeader) {
-            return Vec::new();
-        }
-        let addresses = state.replica.members().into_iter().map(|(_, peer, _)| peer.client_address);
-        addresses.collect::<BTreeSet<_>>().into_iter().collect()
-    }
-}
-
-struct CurrentRoute {
-    route: Route,
-    /// The leader as clients see it. Its generation rises with each change of the route.
-    leader: v1::Leader,
-}
-
-/// Knows the route to the leader, and all streams of this node's clients.
-pub(crate) struct Router {
-    current: RwLock<CurrentRoute>,
-    streams: Mutex<BTreeMap<u64, Weak<EdgeStream>>>,
-    next_stream: AtomicU64,
-    /// These two connect the I/O threads with the request thread. Without I/O threads, both are `None`.
-    intake: Option<Intake>,
-    wakeups: Option<Arc<Wakeups>>,
-}
-
-impl Router {
-    /// Returns whether this node can serve clients: there is a leader with a majority, and this node is it or reaches it.
-    pub(crate) fn reaches_leader(&self, state: &NodeState) -> bool {
-        let leader = self.leader();
-        (leader.is_self || !leader.client_address.is_empty()) && state.has_quorum()
-    }
-
-    pub(crate) fn new(intake: Option<Intake>, wakeups: Option<Arc<Wakeups>>) -> Self {
-        let leader = v1::Leader { generation: 1, ..v1::Leader::default() };
-        let current = CurrentRoute { route: Route::NoLeader, leader };
-        Self {
-            current: RwLock::new(current),
-            streams: Mutex::default(),
-            next_stream: AtomicU64::new(1),
-            intake,
-            wakeups,
-        }
-    }
-
-    pub(crate) fn leader(&self) -> v1::Leader {
-        self.current.read().leader.clone()
-    }
-
-    /// Returns the number of client streams, including unary calls.
-    pub(crate) fn stream_count(&self) -> usize {
-        self.streams.lock().len()
-    }
-
-    /// Changes the route of all streams and sends each the new leader. The generation and the members are set here.
-    pub(crate) fn set(&self, coordinator: &Coordinator, route: Route, leader: v1::Leader) {
-        {
-            let mut current = self.current.write();
-            if matches!((&route, &current.route), (Route::NoLeader, Route::NoLeader)) {
-                return;
-            }
-            let generation = current.leader.generation + 1;
-            let members = route.members(&coordinator.state);
-            *current = CurrentRoute { route, leader: v1::Leader { generation, members, ..leader } };
-        }
-        let streams: Vec<Arc<EdgeStream>> = self.streams.lock().values().filter_map(Weak::upgrade).collect();
-        for stream in streams {
-            stream.reroute(coordinator, &self.current.read());
-        }
-    }
-
-    /// Sends the members' addresses to all clients if they have changed. The generation stays the same, so the clients don't have
-    /// to bind their sessions again.
-    pub(crate) fn announce_members(&self, state: &NodeState) {
-        {
-            let mut current = self.current.write();
-            let members = current.route.members(state);
-            if members == current.leader.members {
-                return;
-            }
-            current.leader.members = members;
-        }
-        let streams: Vec<_> = self.streams.lock().values().filter_map(Weak::upgrade).collect();
-        // Skip unary calls. They would mistake the message for a change of the leader, and send their request again.
-        for stream in streams.iter().filter(|stream| !stream.kind.is_unary()) {
-            let current = self.current.read();
-            // A stream of an earlier generation gets the members when it is rerouted.
-            if stream.link.lock().generation == current.leader.generation {
-                stream.queue.leader(current.leader.clone());
-            }
-        }
-    }
-
-    /// Opens a stream for a client of this node.
-    pub(crate) fn open(
-        self: &Arc<Self>,
-        coordinator: &Arc<Coordinator>,
-        caller: Caller,
-        kind: StreamKind,
-    ) -> Arc<EdgeStream> {
-        let current = self.current.read();
-        let window = super::window(&coordinator.state.config.api_limits);
-        let share = coordinator.state.shares.of(Some(&caller.principal));
-        let stream = Arc::new(EdgeStream {
-            id: self.next_stream.fetch_add(1, Ordering::Relaxed),
-            queue: Arc::new(ClientQueue::new(window, share, self.wakeups.clone())),
-            caller,
-            kind,
-            coordinator: coordinator.clone(),
-            router: self.clone(),
-            unanswered: AtomicUsize::new(0),
-            lane: Lane::new(),
-            link: Mutex::new(LeaderLink { generation: 0, client_stream: None }),
-        });
-        self.streams.lock().insert(stream.id, Arc::downgrade(&stream));
-        stream.reroute(coordinator, &current);
-        stream
-    }
-
-    /// Passes a frame from the leader to its stream.
-    pub(crate) fn deliver(&self, stream: u64, frame: v1::ServerFrame) {
-        let Some(stream) = self.streams.lock().get(&stream).and_then(Weak::upgrade) else { return };
-        for item in frame.items {
-            stream.queue.relayed(item);
-        }
-        if let Some(renewed) = frame.renewed {
-            stream.queue.renewed(renewed);
-        }
-    }
-
-    /// Ends a stream because the leader has dropped a message for it. That happens if the client's principal has too many unread
-    /// bytes there, or if the message is too large for the relay.
-    pub(crate) fn end_overflowed(&self, stream: u64) {
-        let Some(stream) = self.streams.lock().get(&stream).and_then(Weak::upgrade) else { return };
-        stream.queue.end(super::queue::too_slow());
-    }
-
-    /// Ends all streams with `status`, after everything that is queued.
-    pub(crate) fn end_all(&self, status: &tonic::Status) {
-        // Unlock the list first, because dropping the last reference to a stream locks it again.
-        let streams: Vec<_> = self.streams.lock().values().filter_map(Weak::upgrade).collect();
-        for stream in streams {
-            stream.queue.end(status.clone());
-        }
-    }
-}
 
 /// A client stream or unary call of this node.
 pub(crate) struct EdgeStream {
@@ -196,7 +30,7 @@ pub(crate) struct EdgeStream {
     /// Frames to the client.
     pub(crate) queue: Arc<ClientQueue>,
     caller: Caller,
-    kind: StreamKind,
+    pub(super) kind: StreamKind,
     coordinator: Arc<Coordinator>,
     router: Arc<Router>,
     /// Requests without a response, as of the last frame.
@@ -214,8 +48,35 @@ struct LeaderLink {
 }
 
 impl EdgeStream {
+    /// Creates a stream that has no route yet.
+    pub(super) fn new(
+        id: u64,
+        coordinator: Arc<Coordinator>,
+        router: Arc<Router>,
+        caller: Caller,
+        kind: StreamKind,
+    ) -> Self {
+        let window = super::window(&coordinator.state.config.api_limits);
+        let share = coordinator.state.shares.of(Some(&caller.principal));
+        Self {
+            id,
+            queue: Arc::new(ClientQueue::new(window, share, router.wakeups.clone())),
+            caller,
+            kind,
+            coordinator,
+            router,
+            unanswered: AtomicUsize::new(0),
+            lane: Lane::new(),
+            link: Mutex::new(LeaderLink { generation: 0, client_stream: None }),
+        }
+    }
+
+    pub(super) fn generation(&self) -> u64 {
+        self.link.lock().generation
+    }
+
     /// Switches the stream to the current leader, unless it already uses this leader or a later one.
-    fn reroute(&self, coordinator: &Coordinator, current: &CurrentRoute) {
+    pub(super) fn reroute(&self, coordinator: &Coordinator, current: &CurrentRoute) {
         let old = {
             let mut link = self.link.lock();
             if link.generation >= current.leader.generation {
@@ -389,7 +250,7 @@ impl Drop for EdgeStream {
         if let Some(client_stream) = self.link.lock().client_stream.take() {
             self.coordinator.detach(&client_stream);
         }
-        self.router.streams.lock().remove(&self.id);
+        self.router.forget(self.id);
         let relay = match &self.router.current.read().route {
             Route::Remote(relay) => relay.clone(),
             Route::Local | Route::NoLeader => return,

@@ -8,10 +8,12 @@ mod edge;
 mod intake;
 pub(crate) mod io_threads;
 mod queue;
+mod router;
 
-pub(crate) use edge::{EdgeStream, Route, Router};
+pub(crate) use edge::EdgeStream;
 pub(crate) use intake::Intake;
 pub(crate) use queue::{ClientQueue, FRAME_BYTES, Frames, LARGE_BYTES, refuse_without_room};
+pub(crate) use router::{Route, Router};
 
 /// Returns how many requests a client may send before it waits for a response. They may all be in one frame, so a client that
 /// keeps to this number breaks neither limit.

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-/// Limits for the clients of this node. Each node has its own; [`ServerConfig::limits`](super::ServerConfig::limits) are those of the cluster.
+/// Limits for the clients of this node. Each node has its own; [`ServerConfig::limits`](super::ServerConfig::limits) are those of
+/// the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ApiLimits {
     /// Unanswered requests on one stream. Acquire requests that wait in a queue don't count. The node sends this limit to

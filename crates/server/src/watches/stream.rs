@@ -42,8 +42,8 @@ const WITHOUT_LEADER_MAX: u32 = 3;
 const ENTRIES_MAX: usize = 256;
 /// Once a message has this many bytes, further events or lock states go into the next message.
 const MESSAGE_BYTES: usize = 16 << 10;
-/// A message above this size counts against its principal's memory limit (`limits/principal_shares.rs`). Smaller ones aren't counted, because
-/// only a few can wait for each watch, and the number of watches is limited.
+/// A message above this size counts against its principal's memory limit (`limits/principal_shares.rs`). Smaller ones aren't
+/// counted, because only a few can wait for each watch, and the number of watches is limited.
 const UNCOUNTED_BYTES_MAX: usize = 2 * MESSAGE_BYTES;
 
 /// Number of locks that a snapshot reads before other tasks can run.

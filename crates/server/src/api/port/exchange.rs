@@ -1,8 +1,8 @@
 //! Counts the bytes that a request and its response keep in memory, and closes connections that keep too many.
 //!
-//! The bytes also count against the caller's share of the node's memory (`limits/principal_shares.rs`). All strangers (callers that haven't
-//! authenticated) have one share together. A *trusted* connection has presented a valid credential, so it is exempt from the
-//! limits for strangers.
+//! The bytes also count against the caller's share of the node's memory (`limits/principal_shares.rs`). All strangers (callers
+//! that haven't authenticated) have one share together. A *trusted* connection has presented a valid credential, so it is exempt
+//! from the limits for strangers.
 
 use std::pin::Pin;
 use std::sync::atomic::Ordering::Relaxed;

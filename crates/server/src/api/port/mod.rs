@@ -5,8 +5,8 @@
 //! hasn't read ([`exchange`]).
 //!
 //! Every caller begins as a *stranger*, with tight limits. After the API has authenticated the caller, it calls [`admit`]. From
-//! then on, the request counts against the principal's *share* of the node's limits (`limits/principal_shares.rs`). The connection becomes
-//! *trusted*: the limits for strangers no longer apply to it.
+//! then on, the request counts against the principal's *share* of the node's limits (`limits/principal_shares.rs`). The
+//! connection becomes *trusted*: the limits for strangers no longer apply to it.
 
 mod exchange;
 mod items;

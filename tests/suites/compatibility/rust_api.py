@@ -1,8 +1,8 @@
 """Lists the public names of the packaged Rust crates with their signatures, from the JSON output of rustdoc.
 
 Programs match on enums and write struct literals, so an addition can break them too. Each type that allows this gets a line with
-all its members, such as `v1::BackupRequest has only ['cursor', 'with_jobs']`. A type with `#[non_exhaustive]` or a private field gets
-no such line, and may grow.
+all its members, such as `v1::BackupRequest has only ['cursor', 'with_jobs']`. A type with `#[non_exhaustive]` or a private
+field gets no such line, and may grow.
 """
 
 import ast

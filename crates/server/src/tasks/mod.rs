@@ -1,5 +1,5 @@
-//! What a node does in the background, one task per file. `Node::run_tasks` starts them. The exception is `observer`, which the
-//! apply loop calls for each entry.
+//! What a node does in the background, one task per file. `Node::run_tasks` starts them, with two exceptions:
+//! `readiness` starts with the client port, and the apply loop calls `observer` for each entry.
 //!
 //! A task takes the `NodeState`, and the coordinator only if it acts on the leader's requests or leases. A check publishes its
 //! result in `Vitals`, where the status reads it. A task that finds a fatal problem reports a [`Failure`].

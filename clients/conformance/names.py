@@ -116,7 +116,6 @@ def remembered_address_is_verified_and_a_new_one_is_followed(test):
     server.address = None
     old.close_connections()
     held = actor.hold(test.name)
-    # On a busy machine, the first answer may have been late, which makes it count as current for 2 s.
     actor.assert_keeps(held, 2)
     actor.unlock(held).result()
 
@@ -129,6 +128,22 @@ def remembered_address_is_verified_and_a_new_one_is_followed(test):
     server.address = "127.0.7.3"
     actor.hold(test.name)
     assert status_of(ours)["slots_held"] >= 1
+
+
+@scenario
+def new_cluster_is_accepted_although_dns_is_slow(test):
+    """No answer is prompt, so only one that follows the new cluster's refusal can confirm the address."""
+    server, port = NameServer(test, timeout=15), free_port()
+    old, new = (start_insecure_node(test, name, f"locks.test:{port}") for name in ("old", "new"))
+    relay = Relay([old], "127.0.0.1", port)
+    context = test.cluster.write_context(endpoints=[f"locks.test:{port}"], authority=None, server_name=None, token=None)
+    actor = test.actor(context, wrapper=server.wrapper)
+    actor.unlock(actor.hold(test.name)).result()
+    server.delay = 0.3
+    relay.targets[0] = new
+    relay.close_connections()
+    actor.hold(test.name)
+    assert status_of(new)["slots_held"] == 1
 
 
 @scenario

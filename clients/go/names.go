@@ -14,8 +14,6 @@ import (
 const (
 	// promptAnswer is how long connections wait for a lookup before they use the last good addresses.
 	promptAnswer = 100 * time.Millisecond
-	// lateAnswerKept is how long an answer that came too late for its connection still counts as current.
-	lateAnswerKept = 2 * time.Second
 	// recentAnswer limits the age of the addresses for a client that can't verify its cluster.
 	recentAnswer     = 30 * time.Second
 	lookupTimeout    = time.Minute
@@ -37,8 +35,9 @@ type hostName struct {
 	// running is nil between lookups, and is closed when one ends.
 	running          chan struct{}
 	askedAt, endedAt time.Time
-	wasLate          bool
-	err              error
+	// refusedAt is zero unless another cluster has answered.
+	refusedAt time.Time
+	err       error
 }
 
 // hostNameOf returns nil for an IP address.
@@ -65,8 +64,20 @@ func (n *hostName) resolve(ctx context.Context, canVerify bool) (addresses []str
 	if !n.isUsableLocked(canVerify) {
 		return nil, false, n.troubleLocked()
 	}
-	isCurrent = n.err == nil && (isAnswered || n.wasLate && time.Since(n.endedAt) < lateAnswerKept)
-	return n.addresses, isCurrent, nil
+	followsRefusal := !n.refusedAt.IsZero() && n.endedAt.After(n.refusedAt)
+	if followsRefusal {
+		n.refusedAt = time.Time{}
+	}
+	return n.addresses, n.isUsableLocked(false) && (isAnswered || followsRefusal), nil
+}
+
+// noteRefusal records that another cluster has answered. A later answer from DNS confirms the next connection.
+func (n *hostName) noteRefusal() {
+	n.mutex.Lock()
+	defer n.mutex.Unlock()
+	if n.refusedAt.IsZero() {
+		n.refusedAt = time.Now()
+	}
 }
 
 // awaitLookup reports whether a lookup has ended while it waited.
@@ -118,7 +129,6 @@ func (n *hostName) lookUp() {
 		n.addresses = addresses
 	}
 	n.err, n.endedAt = err, time.Now()
-	n.wasLate = n.endedAt.Sub(n.askedAt) >= promptAnswer
 	close(n.running)
 	n.running = nil
 }

@@ -199,6 +199,9 @@ func (t *transport) exchange(ctx context.Context, to *route, m message, limits l
 	if tokenBase := reply.Header.Get(tokenBaseHeader); reply.StatusCode == http.StatusOK && tokenBase != "" && tokenBase != "0" {
 		t.tokenBase.Store(tokenBase)
 	}
+	if reply.StatusCode == http.StatusServiceUnavailable && reply.Header.Get(tokenBaseHeader) == "" && to.name != nil {
+		to.name.noteRefusal()
+	}
 	if reply.StatusCode == http.StatusUnauthorized {
 		t.reload()
 		// A new client certificate only takes effect on a new connection.

@@ -8,8 +8,6 @@ import { clearTimeout, setTimeout, steadyNow } from "./clock.js";
 
 /** How long connections wait for a lookup before they use the last good addresses. */
 const PROMPT_MS = 100;
-/** How long an answer that came too late for its connection still counts as current. */
-const LATE_ANSWER_KEPT_MS = 2_000;
 /** Limits the age of the addresses for a client that can't verify its cluster. */
 const RECENT_MS = 30_000;
 const PREFETCH_INTERVAL_MS = 300_000;
@@ -35,7 +33,7 @@ class HostName {
   #running;
   #askedAt = -Infinity;
   #endedAt = -Infinity;
-  #wasLate = false;
+  #refusedAt = Infinity;
   /** Why the last lookup has failed. @type {string | undefined} */
   #error;
 
@@ -58,8 +56,14 @@ class HostName {
     const isAnswered = await Promise.race(outcomes);
     clearTimeout(timer);
     if (!this.#isUsable(canVerify)) throw new Error(this.#describe());
-    const isKept = this.#wasLate && steadyNow() - this.#endedAt < LATE_ANSWER_KEPT_MS;
-    return { addresses: this.#addresses, isCurrent: !this.#error && (isAnswered || isKept) };
+    const followsRefusal = this.#endedAt > this.#refusedAt;
+    if (followsRefusal) this.#refusedAt = Infinity;
+    return { addresses: this.#addresses, isCurrent: this.#isUsable(false) && (isAnswered || followsRefusal) };
+  }
+
+  /** Records that another cluster has answered. A later answer from DNS confirms the next connection. */
+  noteRefusal() {
+    this.#refusedAt = Math.min(this.#refusedAt, steadyNow());
   }
 
   /** Finds the addresses before a failover needs them. */
@@ -99,7 +103,6 @@ class HostName {
       this.#error = /** @type {Error} */ (error).message;
     }
     this.#endedAt = steadyNow();
-    this.#wasLate = this.#endedAt - this.#askedAt >= PROMPT_MS;
     this.#running = undefined;
     return true;
   }

@@ -98,6 +98,7 @@ export class Transport {
       const text = await readBody(response);
       const theirBase = response.headers["palisade-token-base"];
       if (response.statusCode === 200 && Number(theirBase) > 0) this.#tokenBase = theirBase;
+      if (response.statusCode === 503 && theirBase === undefined) route.name?.noteRefusal();
       if (response.statusCode === 401) {
         this.#reload();
         // A new client certificate only takes effect on a new connection.

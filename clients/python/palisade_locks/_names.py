@@ -11,8 +11,6 @@ from ._threads import run_in_thread, unpatched
 
 # How long connections wait for a lookup before they use the last good addresses.
 PROMPT_SECONDS = 0.1
-# How long an answer that came too late for its connection still counts as current.
-LATE_ANSWER_SECONDS = 2
 # Limits the age of the addresses for a client that can't verify its cluster.
 RECENT_SECONDS = 30
 PREFETCH_SECONDS = 300
@@ -33,7 +31,7 @@ class HostName:
         self._is_numeric = bool(self._addresses)
         self._running: asyncio.Future[None] | None = None
         self._asked_at = self._ended_at = -math.inf
-        self._was_late = False
+        self._refused_at = math.inf
         self._error = ""
 
     async def resolve(self, *, can_verify: bool) -> tuple[Addresses, bool]:
@@ -45,8 +43,14 @@ class HostName:
         await asyncio.wait([lookup], timeout=patience if self._is_usable(can_verify=can_verify) else None)
         if not self._is_usable(can_verify=can_verify):
             raise OSError(self._describe())
-        is_kept = self._was_late and monotonic() - self._ended_at < LATE_ANSWER_SECONDS
-        return self._addresses, not self._error and (lookup.done() or is_kept)
+        follows_refusal = self._ended_at > self._refused_at
+        if follows_refusal:
+            self._refused_at = math.inf
+        return self._addresses, self._is_usable(can_verify=False) and (lookup.done() or follows_refusal)
+
+    def note_refusal(self) -> None:
+        """Records that another cluster has answered. A later answer from DNS confirms the next connection."""
+        self._refused_at = min(self._refused_at, monotonic())
 
     def prefetch(self) -> None:
         """Finds the addresses before a failover needs them."""
@@ -90,6 +94,5 @@ class HostName:
         self._addresses = addresses or self._addresses
         self._error = error
         self._ended_at = monotonic()
-        self._was_late = self._ended_at - self._asked_at >= PROMPT_SECONDS
         self._running = None
         lookup.set_result(None)

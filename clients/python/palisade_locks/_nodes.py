@@ -349,6 +349,8 @@ class Call:
                 self._sent_copies -= 1
             connection.close()
             raise
+        if response.status == 503 and not response.token_base:
+            pool.name_of(copy.endpoint).note_refusal()
         if response.status == 401:
             self._sent_copies -= 1
             connection.close()

@@ -114,7 +114,11 @@ impl Connector {
         let (pinned, credentials) = self.prepare(net, address).await?;
         let channel = channel(credentials.over(pinned.clone()), address, self.keepalive)
             .map_err(|error| Status::unavailable(error.to_string()))?;
-        let status = match request(LockServiceClient::with_interceptor(channel, credentials.clone())).await {
+        let result = request(LockServiceClient::with_interceptor(channel, credentials.clone())).await;
+        if credentials.token_base.is_some_and(|expected| is_from_other_cluster(&result, expected)) {
+            dns::note_refusal(net, address);
+        }
+        let status = match result {
             Ok(response) => {
                 self.check_cluster(&credentials, response.metadata())?;
                 self.was_accepted.store(true, Ordering::Relaxed);
@@ -176,6 +180,16 @@ impl Connector {
             return Some(error);
         }
         (status.code() == Code::PermissionDenied || error.name == TLS_FAILED).then_some(error)
+    }
+}
+
+/// A node that refuses a call for another cluster sends no token base. A status that a node has sent has no source error.
+fn is_from_other_cluster<T>(result: &Result<Response<T>, Status>, expected: u64) -> bool {
+    match result {
+        Ok(response) => palisade_proto::token_base_of(response.metadata()) != expected,
+        Err(status) => {
+            status.source().is_none() && palisade_proto::token_base_of(status.metadata()) != expected
+        }
     }
 }
 

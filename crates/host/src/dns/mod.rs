@@ -81,6 +81,15 @@ pub fn avoid(net: &SharedNet, address: &str) -> bool {
     name.borrow().addresses.len() > 1
 }
 
+/// Records that another cluster has answered at an address that DNS hadn't confirmed. If DNS answers after that, the next
+/// connection counts as [`Freshness::Current`]. Otherwise a client with slow DNS could never accept that its name now leads to a
+/// new cluster.
+pub fn note_refusal(net: &SharedNet, address: &str) {
+    if let Some(name) = net.resolver().and_then(|resolver| resolver.name(address)) {
+        name.send_modify(|name| name.refused_after = name.refused_after.or(Some(name.finished)));
+    }
+}
+
 /// Returns false for a name that no lookup has resolved yet.
 pub fn has_addresses(net: &SharedNet, address: &str) -> bool {
     let name = net.resolver().and_then(|resolver| resolver.name(address));
@@ -166,8 +175,10 @@ impl Resolver {
             Some(deadline) => timeout_at(deadline, answered).await.unwrap_or_default(),
             None => answered.await,
         }
+        let mut freshness = None;
+        name.send_modify(|name| freshness = name.take_freshness(finished_before));
         let known = name.borrow();
-        let Some(freshness) = known.freshness(finished_before).filter(|found| *found >= needed) else {
+        let Some(freshness) = freshness.filter(|found| *found >= needed) else {
             return Err(known.error(host_of(address)));
         };
         let net = Pinned { net: self.net.clone(), addresses: known.addresses_in_order(), name: name.clone() };

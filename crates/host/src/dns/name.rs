@@ -10,9 +10,6 @@ use super::{Freshness, Trouble};
 
 /// Connections wait this long for a lookup before they use the last good addresses. It is shorter than an election timeout.
 const PROMPT: Duration = Duration::from_millis(100);
-/// An answer that came too late for its connection is current for this long, so that a retry can use it. Otherwise a client
-/// with slow DNS could never accept that its name now leads to a new cluster.
-const LATE_ANSWER_KEPT: Duration = Duration::from_secs(2);
 const RECENT: Duration = Duration::from_secs(30);
 /// A lookup is reported as trouble after this time.
 const SLOW: Duration = Duration::from_millis(900);
@@ -27,6 +24,8 @@ pub(super) struct Name {
     pub(super) finished: u64,
     /// The address of the latest connection.
     pub(super) connected_to: Option<SocketAddr>,
+    /// The value of `finished` when another cluster refused a connection. A later answer confirms the next one.
+    pub(super) refused_after: Option<u64>,
     /// The addresses that accepted a connection but then failed, the latest one last.
     avoided: Vec<SocketAddr>,
     is_running: bool,
@@ -89,11 +88,18 @@ impl Name {
         let age = last.ended_at.elapsed();
         Some(if last.error.is_some() || age > RECENT {
             Freshness::Remembered
-        } else if self.finished > finished_before || (last.took >= PROMPT && age < LATE_ANSWER_KEPT) {
+        } else if self.finished > self.refused_after.unwrap_or(u64::MAX).min(finished_before) {
             Freshness::Current
         } else {
             Freshness::Recent
         })
+    }
+
+    /// Does the same as `freshness`, for a connection that is about to use the addresses.
+    pub(super) fn take_freshness(&mut self, finished_before: u64) -> Option<Freshness> {
+        let freshness = self.freshness(finished_before);
+        self.refused_after.take_if(|finished| *finished < self.finished);
+        freshness
     }
 
     pub(super) fn trouble(&self, host: &str) -> Option<Trouble> {

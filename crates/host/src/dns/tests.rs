@@ -70,8 +70,22 @@ async fn a_late_answer_serves_the_next_attempt() {
     assert_eq!(explain(&net, NAME, "timeout"), "the DNS lookup of node.test is getting no answer");
     questions.answer(&["10.0.0.1:1"]);
     assert_eq!(target(&net).await.unwrap(), "10.0.0.1:1");
-    assert_eq!(freshness(&net, Freshness::Remembered).await, Some(Freshness::Current));
     assert_eq!(explain(&net, NAME, "timeout"), "timeout, and the DNS lookup of node.test took 4 s");
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_an_answer_after_a_refusal_confirms_the_next_connection() {
+    let (net, questions) = network_that_knows(&["10.0.0.1:1"]);
+    for _ in 0..2 {
+        assert_eq!(freshness(&net, Freshness::Remembered).await, Some(Freshness::Recent));
+        note_refusal(&net, NAME);
+    }
+    questions.answer(&["10.0.0.1:1"]);
+    note_refusal(&net, NAME);
+    sleep(SECOND * 10).await;
+    assert_eq!(freshness(&net, Freshness::Remembered).await, Some(Freshness::Current));
+    questions.answer(&["10.0.0.1:1"]);
+    assert_eq!(freshness(&net, Freshness::Remembered).await, Some(Freshness::Recent));
 }
 
 #[tokio::test(start_paused = true)]

@@ -11,8 +11,6 @@ import java.util.function.BooleanSupplier;
 final class Addresses {
     /** How long connections wait for a lookup before they use the last good addresses. */
     private static final long PROMPT_MILLIS = 100;
-    /** How long an answer that came too late for its connection still counts as current. */
-    private static final long LATE_ANSWER_MILLIS = 2_000;
     /** Limits the age of the addresses for a client that can't verify its cluster. */
     private static final long RECENT_MILLIS = 30_000;
     private static final long PREFETCH_MILLIS = 300_000;
@@ -29,7 +27,8 @@ final class Addresses {
     private Moment asked;
     private Moment ended;
     private boolean isRunning;
-    private boolean wasLate;
+    private boolean isRefused;
+    private boolean followsRefusal;
     private boolean hasFailed;
 
     Addresses(String host, Threads threads) {
@@ -54,8 +53,17 @@ final class Addresses {
         if (!isUsable(canVerify)) {
             throw new UnknownHostException(describe());
         }
-        boolean isNew = ended != endedBefore || wasLate && ended.ageMillis() < LATE_ANSWER_MILLIS;
-        return new Found(last.addresses(), last.isCurrent() && !hasFailed && isNew);
+        boolean isNew = ended != endedBefore || followsRefusal;
+        if (followsRefusal) {
+            isRefused = false;
+            followsRefusal = false;
+        }
+        return new Found(last.addresses(), last.isCurrent() && isUsable(false) && isNew);
+    }
+
+    /** Records that another cluster has answered. A later answer from DNS confirms the next connection. */
+    synchronized void noteRefusal() {
+        isRefused = true;
     }
 
     /** Finds the addresses before a failover needs them. */
@@ -107,7 +115,7 @@ final class Addresses {
         if (!hasFailed) {
             last = found;
         }
-        wasLate = isLate();
+        followsRefusal = isRefused;
         ended = Moment.now();
         isRunning = false;
         notifyAll();

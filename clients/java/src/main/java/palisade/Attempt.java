@@ -146,6 +146,9 @@ final class Attempt {
         if (message.status() == 200 && message.tokenBase() != 0) {
             nodes.tokenBase = message.tokenBase();
         }
+        if (message.status() == 503 && message.tokenBase() == 0) {
+            nodes.addressesOf(endpoint).noteRefusal();
+        }
         var response = Response.parse(sent, message.status(), message.body(), request.operation());
         if (response.kind() == Response.Kind.UNAUTHENTICATED) {
             // The idle connections use the same rejected credential. New connections read the context file again.

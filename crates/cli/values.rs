@@ -1,8 +1,12 @@
 //! Parses the values of options as people type them (docs/reference/input.md). All commands use these functions.
 
+use std::ffi::OsStr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use clap::builder::TypedValueParser;
+use clap::parser::ValueSource;
+use clap::{Arg, Command};
 use palisade_core::rights::{Right, RightError};
 
 /// Parses a duration such as 500ms, 1.5 m, 1m 30s or 2 days. Only 0 needs no unit.
@@ -43,6 +47,35 @@ pub(crate) fn count<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
         || ((1..=3).contains(&groups[0].len()) && groups[1..].iter().all(|group| group.len() == 3));
     let number = groups.concat().parse::<u64>().ok().filter(|_| is_grouped);
     fitting(number.ok_or_else(|| format!("{text:?} is not a whole number"))?)
+}
+
+/// A number for an option whose default means something else than the same number from the user.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Count {
+    pub(crate) number: u64,
+    pub(crate) is_default: bool,
+}
+
+#[derive(Clone)]
+pub(crate) struct CountParser;
+
+impl TypedValueParser for CountParser {
+    type Value = Count;
+
+    fn parse_ref(&self, command: &Command, arg: Option<&Arg>, value: &OsStr) -> Result<Count, clap::Error> {
+        self.parse_ref_(command, arg, value, ValueSource::CommandLine)
+    }
+
+    fn parse_ref_(
+        &self,
+        command: &Command,
+        arg: Option<&Arg>,
+        value: &OsStr,
+        source: ValueSource,
+    ) -> Result<Count, clap::Error> {
+        let number = count::<u64>.parse_ref(command, arg, value)?;
+        Ok(Count { number, is_default: source == ValueSource::DefaultValue })
+    }
 }
 
 /// Returns a parser like [`count`] that accepts only the numbers of a range.

@@ -9,7 +9,9 @@ use std::path::{Path, PathBuf};
 use anyhow::anyhow;
 use clap::Args;
 use palisade_client::Client;
+use palisade_core::access::Account;
 use palisade_core::command::{BackupItem, ClusterVersion, ItemName, ItemValue, JobPart};
+use palisade_core::ids::KeyId;
 use palisade_proto::convert::backup::first_batch;
 use palisade_proto::v1::{self, restore_result::Kind};
 use serde::Serialize;
@@ -69,6 +71,8 @@ pub(crate) async fn run(globals: &Globals, arguments: &RestoreArgs) -> Result<Ex
     let (items, lines) = merged.into_lines();
     // An old backup revives access that was revoked since, so the admin must see who gets it.
     let age = view::ago(headers.iter().map(|header| header.last_command_at_us).max().unwrap_or_default());
+    let nodes = client.status(true).await?.nodes;
+    let key_ids: Vec<String> = nodes.into_iter().flat_map(|node| node.key_ids).collect();
     let (mut counts, mut sent) = (BTreeMap::<_, Counts>::new(), 0);
     let mut progress = Progress::new("restored");
     while sent < lines.len() {
@@ -81,17 +85,30 @@ pub(crate) async fn run(globals: &Globals, arguments: &RestoreArgs) -> Result<Ex
         })?;
         for (item, result) in items[sent..].iter().zip(results) {
             counts.entry(kind_of(item)).or_default().add(item, &result);
-            if let ItemValue::Principal(name, Some(account)) = &item.value
-                && account.credential.is_some()
-                && result.kind() == Kind::Restored
-            {
-                say!("palisade: {name} has access again, as in a backup whose last change is {age} old");
-            }
+            describe_access(item, &result, &key_ids, &age);
         }
         sent += batch.len();
     }
     Output::new(globals).report("palisade.restore/1", |_| summary(&counts), || json!({ "items": counts }))?;
     Ok(if counts.values().any(|counts| counts.refused > 0) { Exit::NO } else { Exit::OK })
+}
+
+/// Says whether the access token of a restored principal works. `key_ids` are the keys of the running cluster.
+fn describe_access(item: &BackupItem, result: &v1::RestoreResult, key_ids: &[String], age: &str) {
+    let ItemValue::Principal(name, Some(Account { credential: Some(credential), .. })) = &item.value else {
+        return;
+    };
+    let lacks = |key: &&KeyId| !key_ids.is_empty() && !key_ids.iter().any(|id| id == key.as_str());
+    match (result.kind(), credential.key.as_ref().filter(lacks)) {
+        (Kind::Restored | Kind::Unchanged, Some(key)) => say!(
+            "palisade: warning: {name} is locked out, because its access token belongs to another cluster key ({key}). Start the \
+             nodes with that key, or give its clients a new context: palisade access renew {name}"
+        ),
+        (Kind::Restored, None) => {
+            say!("palisade: {name} has access again, as in a backup whose last change is {age} old")
+        }
+        _ => {}
+    }
 }
 
 /// Leaves out the parts of jobs that the cluster can't restore, and names each job that won't be complete.

@@ -18,7 +18,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::files;
-use crate::values::{boolean, bytes, count, duration, trimmed};
+use crate::values::{Count, CountParser, boolean, bytes, count, duration, trimmed};
 
 /// Arguments of `palisade serve`.
 #[derive(Debug, Args)]
@@ -116,12 +116,13 @@ pub(crate) struct ServeArgs {
     /// Storage engine for the Raft log, segments or sled; can be chosen only for a new data directory [default: segments]
     #[arg(long, env = "PALISADE_STORAGE", hide_short_help = true, help_heading = "Storage")]
     pub(crate) storage: Option<EngineKind>,
-    /// Number of log entries between snapshots
-    #[arg(long, default_value_t = 500_000, value_parser = count::<u64>, hide_short_help = true, help_heading = "Storage")]
-    pub(crate) snapshot_count: u64,
-    /// Number of log entries to keep from before the latest snapshot, so that slow followers can catch up
-    #[arg(long, default_value_t = 200_000, value_parser = count::<u64>, hide_short_help = true, help_heading = "Storage")]
-    pub(crate) snapshot_catchup_entries: u64,
+    /// Number of log entries between snapshots; the default is lowered for large entries, but an explicit value isn't
+    #[arg(long, default_value = "500000", value_parser = CountParser, hide_short_help = true, help_heading = "Storage")]
+    pub(crate) snapshot_count: Count,
+    /// Number of log entries to keep from before the latest snapshot, so that slow followers can catch up; the default is lowered for
+    /// large entries, but an explicit value isn't
+    #[arg(long, default_value = "200000", value_parser = CountParser, hide_short_help = true, help_heading = "Storage")]
+    pub(crate) snapshot_catchup_entries: Count,
     /// Maximum number of watches, including token floor watches; additional ones fail with LIMIT_REACHED
     #[arg(long, default_value_t = WatchLimits::default().streams_max, value_parser = count::<usize>, hide_short_help = true, help_heading = "Watching")]
     pub(crate) watches_max: usize,
@@ -242,8 +243,10 @@ impl ServeArgs {
             election_max: self.election_max,
         };
         config.io_threads = self.limits.io_threads.map_or_else(default_io_threads, |count| count as usize);
-        config.snapshot_every = self.snapshot_count;
-        config.keep_log = self.snapshot_catchup_entries;
+        config.snapshot_every = self.snapshot_count.number;
+        config.keep_log = self.snapshot_catchup_entries.number;
+        config.size_limit.takes_snapshots = self.snapshot_count.is_default;
+        config.size_limit.keeps_fewer = self.snapshot_catchup_entries.is_default;
         config.upgrade_after = self.upgrade_after;
         config.watch.streams_max = self.watches_max;
         config.watch.history_max = self.watch_history;

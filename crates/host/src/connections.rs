@@ -18,6 +18,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use tokio::sync::Notify;
 use tokio::time::{Instant, Sleep, sleep};
 
 /// A connection must finish its TLS handshake and the headers of its first request within this time.
@@ -79,6 +80,7 @@ impl Port {
             number: port.last_number,
             accepted: Instant::now(),
             state: Mutex::default(),
+            ending: Notify::new(),
             buffered_bytes: AtomicUsize::new(0),
         });
         port.add_stranger(&control);
@@ -123,6 +125,7 @@ pub struct ConnectionControl {
     number: u64,
     accepted: Instant,
     state: Mutex<State>,
+    ending: Notify,
     /// The bytes of requests and responses that the server keeps in memory for this connection. The server counts them.
     pub buffered_bytes: AtomicUsize,
 }
@@ -179,6 +182,16 @@ impl ConnectionControl {
     /// Closes the connection, and drops everything that it hasn't sent yet.
     pub fn close(&self) {
         self.change(|state| state.is_closed = true);
+    }
+
+    /// Asks the server of this connection to finish the open requests and accept no more. With HTTP/2, it sends `GOAWAY`.
+    pub fn shut_down(&self) {
+        self.ending.notify_one();
+    }
+
+    /// Waits until `shut_down` is called or the connection has closed. Only the connection's server may call this.
+    pub async fn ending(&self) {
+        self.ending.notified().await;
     }
 
     /// Makes the end of the connection wait a moment for what the client still sends. If a socket closes with unread
@@ -253,6 +266,7 @@ impl Drop for Admitted {
         port.remove_stranger(&self.control);
         let state = std::mem::take(&mut *lock(&self.control.state));
         port.trusted_count -= usize::from(state.permit.is_some());
+        self.control.shut_down();
     }
 }
 

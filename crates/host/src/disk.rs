@@ -82,6 +82,9 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
         self.sync_data()
     }
 
+    /// Asks the system to forget its cached copy of the durable contents, so that the next read comes from the disk.
+    fn drop_cache(&self) {}
+
     /// Fails unless `path` still leads to this file. An open file takes writes even after it was deleted, moved or unmounted.
     fn check_is_at(&self, _path: &Path) -> io::Result<()> {
         Ok(())
@@ -189,6 +192,12 @@ impl DiskFile for SystemFile {
         }
         self.file.write_all_at(blocks, at)?;
         self.file.sync_data()
+    }
+
+    #[cfg(target_os = "linux")]
+    fn drop_cache(&self) {
+        // If the system ignores the advice, reads still work.
+        let _ = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed);
     }
 
     fn check_is_at(&self, path: &Path) -> io::Result<()> {

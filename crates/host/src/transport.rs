@@ -244,12 +244,19 @@ impl AsyncRead for Connection {
     ) -> Poll<io::Result<()>> {
         ready!(self.admitted.poll_readable(cx))?;
         let before = buf.filled().len();
+        let was_reading = self.reading_since.is_some();
         let since = self.reading_since.take().unwrap_or_else(Instant::now);
         if since.elapsed() > READ_TIME_SLICE {
             // The runtime wakes this task again after it has served timers and other sockets.
             ready!(pin!(tokio::task::yield_now()).poll(cx));
         }
-        ready!(Pin::new(&mut self.io).poll_read(cx, buf))?;
+        let result = ready!(Pin::new(&mut self.io).poll_read(cx, buf));
+        if was_reading && buf.filled().len() == before {
+            // The connection has ended. If the server learned that now, it would drop a request that it has only just read.
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        result?;
         self.reading_since = Some(since);
         self.admitted.note_read(buf.filled().len() - before);
         Poll::Ready(Ok(()))

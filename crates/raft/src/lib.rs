@@ -9,14 +9,17 @@
 //! - [`codec`] defines the bytes of everything that is stored or sent.
 //! - `raft_replica` implements `Replica`. `replica` has the types that it exchanges with the server.
 //! - `log_store` and `state_machine` implement openraft's storage traits.
+//! - `compaction` limits the size of the log, and repairs damage in it.
 //! - `network` connects the nodes, `timeouts` has its deadlines, and `elections` keeps slow elections from interrupting each other.
 //! - `types` binds openraft's generic types to Palisade's. No other crate depends on openraft.
 
 pub mod codec;
+mod compaction;
 mod elections;
 pub mod engine;
 mod error;
 mod flush_meter;
+mod log_sizes;
 mod log_store;
 mod log_window;
 mod network;
@@ -31,6 +34,7 @@ mod snapshot_repair;
 pub mod snapshot_store;
 mod state_hash;
 mod state_machine;
+mod test_setting;
 mod timeouts;
 mod types;
 mod version;
@@ -41,7 +45,7 @@ mod conformance;
 pub mod testing;
 
 pub use engine::memory::MemoryEngine;
-pub use engine::{Engine, EngineKind, Identity, copy_log, save_identity};
+pub use engine::{Damage, Engine, EngineKind, Identity, copy_log, save_identity};
 pub use error::{
     BootstrapError, ConfirmError, IdentifyError, OpenError, ProposeError, ReplicaFailure, StartError, Stopped,
 };
@@ -52,7 +56,7 @@ pub use raft_replica::members::{Follower, Members};
 pub use replay::replay;
 pub use replica::{
     Committed, Introduction, Leadership, LoadLevel, Observer, Outcome, PeerKeys, PeerNode, Proposal,
-    RaftStatus, ReplicaConfig, Role, Sink,
+    RaftStatus, ReplicaConfig, Role, Sink, SizeLimit,
 };
 pub use runtime::seed_randomness;
 pub use seed::Seed;

@@ -9,16 +9,18 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
+use std::time::Duration;
 
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::{LogState, OptionalSend};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::codec::peer::APPEND_BYTES_MAX;
 use crate::elections::Elections;
 use crate::engine::{Engine, LogPoint, Record, Recovered};
+use crate::log_sizes::LogSizes;
 use crate::log_window::LogWindow;
 use crate::types::{Entry, LogId, Types, Vote};
 
@@ -27,6 +29,10 @@ use crate::types::{Entry, LogId, Types, Vote};
 const UNFLUSHED_BYTES_MAX: u32 = 64 << 20;
 /// Each append counts as at least this many bytes, so at most 16,384 of them wait.
 const APPEND_BYTES_MIN: u32 = 4 << 10;
+/// What an engine stores with each append besides the entries, at most.
+const APPEND_OVERHEAD: u64 = 96;
+/// Time between two attempts to read a damaged entry for a follower.
+const DAMAGE_RETRY: Duration = Duration::from_millis(100);
 
 #[derive(Clone)]
 pub(crate) struct LogStore {
@@ -35,6 +41,7 @@ pub(crate) struct LogStore {
     engine: Arc<dyn Engine>,
     elections: Arc<Elections>,
     state: Arc<Mutex<State>>,
+    pub(crate) sizes: Arc<Mutex<LogSizes>>,
 }
 
 struct State {
@@ -60,7 +67,8 @@ impl LogStore {
             truncations: 0,
         };
         let unflushed = Arc::new(Semaphore::new(UNFLUSHED_BYTES_MAX as usize));
-        Self { unflushed, engine, elections, state: Arc::new(Mutex::new(state)) }
+        let sizes = Arc::new(Mutex::new(recovered.sizes));
+        Self { unflushed, engine, elections, state: Arc::new(Mutex::new(state)), sizes }
     }
 
     /// Returns the first entries of `range` that are in the log, with a total of about `bytes_max` bytes. The first
@@ -136,8 +144,16 @@ impl RaftLogReader<Types> for LogStore {
         self.read(start..end, usize::MAX).await
     }
 
+    /// Only the replication calls this. An error would stop the node, and it couldn't start again with a damaged entry. So the
+    /// follower gets heartbeats until the repair has purged the entry, and then a snapshot.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        self.read(start..end, APPEND_BYTES_MAX).await
+        match self.read(start..end, APPEND_BYTES_MAX).await {
+            Err(_) if self.engine.damage().is_some_and(|damage| damage.is_repairable) => {
+                sleep(DAMAGE_RETRY).await;
+                Ok(Vec::new())
+            }
+            read => read,
+        }
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
@@ -219,6 +235,7 @@ impl RaftLogStorage<Types> for LogStore {
             state.window.push(first, &records);
             state.truncations
         };
+        self.sizes.lock().append(first..end, u64::from(bytes) + APPEND_OVERHEAD);
         let state = self.state.clone();
         let done = move |result: io::Result<()>| {
             if result.is_ok() {
@@ -242,6 +259,7 @@ impl RaftLogStorage<Types> for LogStore {
             state.window.truncate(last.map_or(0, |last| last + 1));
             state.window.needs_refill()
         };
+        self.sizes.lock().truncate(last.map_or(0, |last| last + 1));
         self.engine.truncate_after(last);
         // If the truncation emptied the window, read the last remaining entries from the engine, because
         // `get_log_state` takes the last entry from the window. The engine has them, because only durable entries leave
@@ -260,6 +278,7 @@ impl RaftLogStorage<Types> for LogStore {
             state.purged = state.purged.max(Some(point));
             state.window.purge(point.index + 1);
         }
+        self.sizes.lock().purge(point.index + 1);
         self.engine.purge_to(point);
         Ok(())
     }

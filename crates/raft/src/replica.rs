@@ -17,6 +17,8 @@ use palisade_host::SharedNet;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
+use crate::test_setting::test_setting;
+
 /// The settings of a replica.
 #[derive(Clone)]
 pub struct ReplicaConfig {
@@ -35,8 +37,27 @@ pub struct ReplicaConfig {
     /// Number of entries that stay in the log although a snapshot covers them. A follower that is only a few entries
     /// behind gets these instead of a snapshot.
     pub keep_log: u64,
+    pub size_limit: SizeLimit,
     /// `None` means that nodes don't authenticate each other.
     pub keys: Option<Arc<dyn PeerKeys>>,
+}
+
+/// Says how the size of the log overrides the numbers of entries in [`ReplicaConfig`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SizeLimit {
+    /// The size of the entries between two snapshots of an empty table.
+    pub base_bytes: u64,
+    /// Whether large entries cause a snapshot before there are `snapshot_every` of them.
+    pub takes_snapshots: bool,
+    /// Whether fewer than `keep_log` entries are kept if they are large.
+    pub keeps_fewer: bool,
+}
+
+impl Default for SizeLimit {
+    fn default() -> Self {
+        let base_bytes = test_setting("PALISADE_TEST_LOG_BYTES").unwrap_or(128 << 20);
+        Self { base_bytes, takes_snapshots: true, keeps_fewer: true }
+    }
 }
 
 /// Authenticates nodes to each other.
@@ -83,6 +104,7 @@ impl Default for ReplicaConfig {
             election_max: Duration::from_millis(300),
             snapshot_every: 500_000,
             keep_log: 200_000,
+            size_limit: SizeLimit::default(),
             keys: None,
         }
     }
@@ -189,7 +211,7 @@ pub struct Committed {
 }
 
 /// The commands that the log accepts now. The server must refuse the others, because `Replica::submit` doesn't check this.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LoadLevel {
     /// All commands.
     Normal,

@@ -15,17 +15,24 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::engine::is_full;
 use crate::error::OpenError;
 use crate::run_in_background::run_in_background;
 use crate::snapshot_store::{SnapshotStore, WriteSnapshot};
 use crate::state_machine::Raft;
+use crate::test_setting::test_setting;
 
 /// Time between two attempts to save a snapshot. Each one can fill the disk for a moment.
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
-/// Time between two checks of the newest snapshot. Otherwise damage would show only at a restart, when it is too late for a repair.
+/// Time between two checks of the newest snapshot, and of the log. Otherwise damage would show only at a restart, when it is too
+/// late for a repair.
 const CHECK_INTERVAL: Duration = Duration::from_secs(600);
 /// Time between two checks that the newest snapshot exists at all.
 const LOOK_INTERVAL: Duration = Duration::from_secs(3);
+
+pub(crate) fn check_interval() -> Duration {
+    test_setting("PALISADE_TEST_CHECK_MS").map_or(CHECK_INTERVAL, Duration::from_millis)
+}
 
 /// A store of snapshots that remembers its last failure.
 pub(crate) struct WatchedSnapshots {
@@ -34,14 +41,33 @@ pub(crate) struct WatchedSnapshots {
     problem: Mutex<Option<String>>,
     /// The highest index that was saved. Older snapshots may have been deleted on purpose.
     saved: AtomicU64,
+    newest_bytes: AtomicU64,
+    cannot_save: AtomicBool,
     is_unreadable: Notify,
     is_stopped: AtomicBool,
 }
 
 impl WatchedSnapshots {
     pub(crate) fn new(store: Arc<dyn SnapshotStore>) -> Arc<Self> {
-        let (saved, is_stopped) = (AtomicU64::new(0), AtomicBool::new(false));
-        Arc::new(Self { store, problem: Mutex::new(None), saved, is_unreadable: Notify::new(), is_stopped })
+        Arc::new(Self {
+            store,
+            problem: Mutex::new(None),
+            saved: AtomicU64::new(0),
+            newest_bytes: AtomicU64::new(0),
+            cannot_save: AtomicBool::new(false),
+            is_unreadable: Notify::new(),
+            is_stopped: AtomicBool::new(false),
+        })
+    }
+
+    /// Returns the size of the newest snapshot, or 0 if there is none.
+    pub(crate) fn newest_bytes(&self) -> u64 {
+        self.newest_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the last save has failed for another reason than a full disk.
+    pub(crate) fn cannot_save(&self) -> bool {
+        self.cannot_save.load(Ordering::Relaxed)
     }
 
     /// Returns what is wrong. The text continues the sentence "this node …".
@@ -77,7 +103,7 @@ impl WatchedSnapshots {
 
     /// Builds a new snapshot whenever the newest one can't be read. Returns when openraft has stopped.
     pub(crate) async fn repair(self: Arc<Self>, raft: Raft) {
-        let mut last_read = Instant::now();
+        let (mut last_read, interval) = (Instant::now(), check_interval());
         loop {
             if timeout(LOOK_INTERVAL, self.is_unreadable.notified()).await.is_ok() {
                 if raft.trigger().snapshot().await.is_err() {
@@ -87,7 +113,7 @@ impl WatchedSnapshots {
                 continue;
             }
             let Some(newest) = raft.metrics().borrow_watched().snapshot else { continue };
-            let (this, is_due) = (Arc::clone(&self), last_read.elapsed() >= CHECK_INTERVAL);
+            let (this, is_due) = (Arc::clone(&self), last_read.elapsed() >= interval);
             if is_due {
                 last_read = Instant::now();
             }
@@ -116,7 +142,9 @@ impl SnapshotStore for WatchedSnapshots {
     }
 
     fn newest(&self) -> Result<Option<Bytes>, OpenError> {
-        self.store.newest()
+        let newest = self.store.newest()?;
+        self.newest_bytes.store(newest.as_ref().map_or(0, |bytes| bytes.len() as u64), Ordering::Relaxed);
+        Ok(newest)
     }
 
     fn read(&self, index: u64) -> Result<Option<Bytes>, OpenError> {
@@ -135,9 +163,14 @@ impl SnapshotStore for WatchedSnapshots {
     }
 
     fn save(&self, index: u64, write: WriteSnapshot<'_>) -> Result<(), OpenError> {
-        self.store
-            .save(index, write)
-            .inspect_err(|error| self.report(format!("could not save a snapshot: {error}")))?;
+        let mut bytes = 0;
+        let saved = self
+            .store
+            .save(index, &mut |to: &mut dyn io::Write| write(&mut Counting { to, bytes: &mut bytes }));
+        let is_disk_full = matches!(&saved, Err(OpenError::Io { source, .. }) if is_full(source));
+        self.cannot_save.store(saved.is_err() && !is_disk_full, Ordering::Relaxed);
+        saved.inspect_err(|error| self.report(format!("could not save a snapshot: {error}")))?;
+        self.newest_bytes.store(bytes, Ordering::Relaxed);
         self.saved.fetch_max(index, Ordering::Relaxed);
         if self.problem.lock().take().is_some() {
             tracing::info!(index, "saved a new snapshot, which ends the problem");
@@ -147,5 +180,21 @@ impl SnapshotStore for WatchedSnapshots {
 
     fn blocks(&self) -> bool {
         self.store.blocks()
+    }
+}
+
+/// Counts the bytes that pass through it.
+struct Counting<'a> {
+    to: &'a mut dyn io::Write,
+    bytes: &'a mut u64,
+}
+
+impl io::Write for Counting<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.to.write(bytes).inspect(|written| *self.bytes += *written as u64)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.to.flush()
     }
 }

@@ -228,6 +228,10 @@ impl SnapshotStore for FileSnapshots {
 
     fn read(&self, index: u64) -> Result<Option<Bytes>, OpenError> {
         let exists = self.indexes()?.contains(&index);
+        // The page cache would hide damage that a restart after a power failure finds.
+        if let Ok(file) = self.disk.open(&self.file_path(index)) {
+            file.drop_cache();
+        }
         exists.then(|| self.read_file(index)).transpose()
     }
 

@@ -41,4 +41,4 @@ pub use node::storage::{NodeStorage, change_engine, read_stopped_node};
 pub use security::keys::{ClusterKey, KeyError, RotationStep, TokenClaims};
 pub use tasks::Failure;
 
-pub use palisade_raft::{EngineKind, OpenError, RAFT_API_LOG_TARGET};
+pub use palisade_raft::{EngineKind, OpenError, RAFT_API_LOG_TARGET, SizeLimit};

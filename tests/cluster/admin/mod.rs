@@ -2,6 +2,7 @@
 
 mod backup;
 mod clients;
+mod copies;
 mod data_directory;
 mod joining;
 mod loopback;

@@ -1,8 +1,10 @@
-//! Tests that I/O threads don't reorder what a client sends or receives.
+//! Tests that I/O threads don't reorder or lose what a client sends or receives.
 
 use futures_util::future::join_all;
 use palisade_proto::v1::{self, event::Event, request::Op, response};
-use palisade_testkit::live::{Live, Received, WAIT, acquire, new_key, release};
+use palisade_testkit::live::{Live, Received, WAIT, acquire, eventually, new_key, release};
+use serde_json::json;
+use tokio::io::AsyncWriteExt;
 
 const REQUESTS: u64 = 100;
 
@@ -47,4 +49,36 @@ async fn each_client_gets_replies_and_events_in_log_order() {
     let live = Live::start_busy(3, &["--io-threads", "3"]).await;
     let waits = join_all((0..9).map(|client| contend(&live, client % 3))).await;
     assert!(waits.iter().all(|count| *count > 0), "{waits:?}");
+}
+
+/// `unlock` runs on the I/O threads, and `break_lock` on the request thread.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_takes_effect_although_its_sender_disconnects_at_once() {
+    for threads in ["0", "2"] {
+        disconnect_after_each_request(&Live::start_insecure(1, &["--io-threads", threads]).await).await;
+    }
+}
+
+async fn disconnect_after_each_request(live: &Live) {
+    let http = live.http(0);
+    for operation in ["unlock", "break_lock"] {
+        for number in 0..60 {
+            let (key, lock) = (new_key(), format!("{operation}/{number}"));
+            let granted =
+                http.post("/v1/lock", &json!({ "key": key, "lock": lock, "ttl_ms": 600_000 })).await.unwrap();
+            assert_eq!(granted.status, 200, "{granted:?}");
+            let body = if operation == "unlock" {
+                json!({ "key": key })
+            } else {
+                json!({ "lock": lock, "token": granted.json()["token"] })
+            };
+            let content =
+                format!("Content-Type: application/json\r\nContent-Length: {}", body.to_string().len());
+            let request =
+                format!("POST /v1/{operation} HTTP/1.1\r\nHost: localhost\r\n{content}\r\n\r\n{body}");
+            http.net.connect(&http.address).await.unwrap().write_all(request.as_bytes()).await.unwrap();
+        }
+        let all_are_free = async || (live.status(0).await?.slots_held == 0).then_some(());
+        eventually(&format!("each {operation} has freed its lock"), all_are_free).await;
+    }
 }

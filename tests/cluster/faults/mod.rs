@@ -4,6 +4,9 @@
 //! Each file covers one topic, and `load.rs` has the background clients that several of them use. A test first checks that its
 //! fault really happened, because it would prove nothing otherwise.
 
+// Only debug builds can shorten the interval of the checks.
+#[cfg(debug_assertions)]
+mod damaged_log;
 mod damaged_snapshot;
 mod dead_waiter;
 mod different_state;
@@ -15,6 +18,9 @@ mod identity;
 mod io_threads;
 mod isolated_leader;
 mod killed_leaders;
+// Only debug builds can lower the size limit.
+#[cfg(debug_assertions)]
+mod large_entries;
 mod late_release;
 mod limits;
 pub(crate) mod load;
@@ -35,4 +41,5 @@ mod second_cluster;
 mod sequencers;
 mod spare_follower;
 mod stopped_cluster;
+mod stopping;
 mod throttled_leader;

@@ -34,7 +34,7 @@ const BACK_WITHIN: Duration = Duration::from_secs(5);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_restarts_after_its_log_panicked() {
     let mut live = Live::prepare(3);
-    let in_process = InProcessNode::start(&mut live).await;
+    let in_process = InProcessNode::start(&mut live, 0).await;
     if live.leader().await == IN_PROCESS {
         assert!(
             in_process.replica.transfer_leadership(WAIT_TIMEOUT).await,
@@ -46,8 +46,17 @@ async fn a_follower_restarts_after_its_log_panicked() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_restarts_after_its_log_panicked() {
+    panics_as_leader(0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_with_io_threads_restarts_after_its_log_panicked() {
+    panics_as_leader(2).await;
+}
+
+async fn panics_as_leader(io_threads: usize) {
     let mut live = Live::prepare(3);
-    let in_process = InProcessNode::start(&mut live).await;
+    let in_process = InProcessNode::start(&mut live, io_threads).await;
     // Kill leaders until the in-process node is elected.
     loop {
         let (leader, term) = live.leader_and_term().await;
@@ -87,11 +96,11 @@ struct InProcessNode {
 
 impl InProcessNode {
     /// Starts the cluster: this node and two processes.
-    async fn start(live: &mut Live) -> Self {
+    async fn start(live: &mut Live, io_threads: usize) -> Self {
         live.cluster.start_node(0).unwrap();
         live.cluster.start_node(1).unwrap();
         let panics = Arc::new(AtomicBool::new(false));
-        let config = config(live);
+        let config = ServerConfig { io_threads, ..config(live) };
         let mut storage = NodeStorage::open(&config.storage).unwrap();
         // The node with the lowest ID campaigns first when a leader is killed. With a random ID, this one might rarely win.
         let (name, cluster) = (config.name.clone(), config.cluster.clone());

@@ -1,6 +1,7 @@
 //! Tests of TLS, access tokens and rights, with real processes.
 
 mod audit;
+mod bad_renewals;
 mod client;
 mod cluster_key;
 mod contexts;

@@ -14,13 +14,13 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, 
 
 use super::peer_port::{connect, identify};
 
-const WORKER: &str = "spiffe://example.org/shop/worker";
+pub(super) const WORKER: &str = "spiffe://example.org/shop/worker";
 
 /// A certificate authority.
-struct Pki(CertifiedIssuer<'static, KeyPair>);
+pub(super) struct Pki(pub(super) CertifiedIssuer<'static, KeyPair>);
 
 impl Pki {
-    fn new(name: &str) -> Self {
+    pub(super) fn new(name: &str) -> Self {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -29,7 +29,7 @@ impl Pki {
 
     /// Returns a certificate and its key. The common name is always that of the worker, so the tests fail if a node takes
     /// the principal from the common name instead of the URI.
-    fn issue(&self, host: &str, uris: &[&str]) -> (String, String) {
+    pub(super) fn issue(&self, host: &str, uris: &[&str]) -> (String, String) {
         let mut params = CertificateParams::new([host.to_owned()]).unwrap();
         params.distinguished_name.push(DnType::CommonName, WORKER);
         params.subject_alt_names.extend(uris.iter().map(|&uri| SanType::URI(uri.try_into().unwrap())));
@@ -38,7 +38,7 @@ impl Pki {
     }
 
     /// Gives each node a new certificate of this authority, and lets it trust `authorities`.
-    fn install(&self, live: &Live, authorities: &str) {
+    pub(super) fn install(&self, live: &Live, authorities: &str) {
         for (at, node) in live.cluster.nodes().iter().enumerate() {
             let uri = format!("spiffe://example.org/palisade/{}", node.name);
             let (certificate, key) = self.issue(host_of(&node.client_address), &[&uri]);
@@ -53,7 +53,7 @@ impl Pki {
     }
 
     /// Returns a context with a client certificate from this authority. The context trusts node certificates from `trusted`.
-    fn context(&self, live: &Live, uris: &[&str], trusted: &Self) -> Context {
+    pub(super) fn context(&self, live: &Live, uris: &[&str], trusted: &Self) -> Context {
         let folder = tempfile::tempdir_in(live.cluster.directory()).unwrap().keep();
         let (certificate, key) = self.issue("client", uris);
         Context {
@@ -66,12 +66,12 @@ impl Pki {
     }
 }
 
-fn folder(live: &Live, node: usize) -> PathBuf {
+pub(super) fn folder(live: &Live, node: usize) -> PathBuf {
     live.cluster.directory().join(format!("tls-{node}"))
 }
 
 /// Replaces a file atomically by one that only its owner can read.
-fn write(folder: &Path, name: &str, text: &str) -> PathBuf {
+pub(super) fn write(folder: &Path, name: &str, text: &str) -> PathBuf {
     fs::create_dir_all(folder).unwrap();
     let mut file = tempfile::NamedTempFile::new_in(folder).unwrap();
     file.write_all(text.as_bytes()).unwrap();
@@ -80,7 +80,7 @@ fn write(folder: &Path, name: &str, text: &str) -> PathBuf {
 }
 
 /// Starts three nodes, and lets the worker acquire `orders/*`.
-async fn start(pki: &Pki) -> Live {
+pub(super) async fn start(pki: &Pki) -> Live {
     let mut live = Live::prepare(3);
     pki.install(&live, &pki.0.pem());
     for node in 0..3 {
@@ -97,7 +97,7 @@ async fn start(pki: &Pki) -> Live {
     live
 }
 
-fn can_lock(live: &Live, context: &Context, lock: &str) -> bool {
+pub(super) fn can_lock(live: &Live, context: &Context, lock: &str) -> bool {
     let arguments = ["--timeout=5s", "lock", lock, "true"];
     live.palisade_as(&live.save(context)).args(arguments).output().unwrap().status.success()
 }

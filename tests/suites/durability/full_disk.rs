@@ -6,11 +6,12 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use palisade_client::Session;
 use palisade_proto::v1::GetStatusRequest;
 use palisade_proto::v1::get_status_response::State;
 use palisade_proto::v1::lock_service_client::LockServiceClient;
 use palisade_raft::EngineKind;
-use palisade_testkit::live::{Live, eventually, hold, name};
+use palisade_testkit::live::{Live, WAIT_TIMEOUT, eventually, hold, name};
 
 /// Starts a cluster whose first node has a data directory of this size. Returns the path under which the test reaches it.
 async fn start(nodes: usize, megabytes: u64, flags: &[&str]) -> (Live, PathBuf) {
@@ -56,6 +57,23 @@ fn names_in(folder: &Path) -> Vec<String> {
     fs::read_dir(folder).unwrap().map(|file| file.unwrap().file_name().into_string().unwrap()).collect()
 }
 
+async fn write_until_full(live: &Live, session: &Session) {
+    let write = async {
+        for round in 0..u64::MAX {
+            let request =
+                |number| session.lock(name(&format!("{round}/{number}"))).metadata("x".repeat(4_000));
+            futures_util::future::join_all((0..50).map(|number| request(number).acquire())).await;
+        }
+    };
+    let reported = eventually("the status shows the full disk", async || {
+        live.status(0).await?.problems.into_iter().find(|problem| problem.code == "disk_full")
+    });
+    tokio::select! {
+        () = write => {}
+        _ = reported => {}
+    }
+}
+
 async fn snapshot_problem(live: &Live) -> Option<String> {
     let problems = live.status(0).await.unwrap().problems;
     problems.into_iter().find(|problem| problem.code == "snapshot_failed").map(|problem| problem.text)
@@ -97,20 +115,7 @@ async fn a_node_with_a_full_disk_says_so_and_continues_when_there_is_room() {
         let session = client.open_session().await.unwrap();
         let kept = hold(&session, "kept").await;
         fill(&data);
-        let write = async {
-            for round in 0..u64::MAX {
-                let request =
-                    |number| session.lock(name(&format!("{round}/{number}"))).metadata("x".repeat(4_000));
-                futures_util::future::join_all((0..50).map(|number| request(number).acquire())).await;
-            }
-        };
-        let reported = eventually("the status shows the full disk", async || {
-            live.status(0).await?.problems.into_iter().find(|problem| problem.code == "disk_full")
-        });
-        tokio::select! {
-            () = write => {}
-            _ = reported => {}
-        }
+        write_until_full(&live, &session).await;
         assert_eq!(live.http(0).get("/readyz").await.unwrap().status, 503);
         eventually("a metric shows the full disk", async || {
             live.http(0).get("/metrics").await.filter(|page| page.body.contains(r#"{code="disk_full"} 1"#))
@@ -123,6 +128,19 @@ async fn a_node_with_a_full_disk_says_so_and_continues_when_there_is_room() {
         assert!(hold(&session, "later").await.token() > kept.token() && kept.check().is_ok());
         assert_eq!(live.cluster.ended(0), None);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_stops_with_a_full_disk_reports_no_missing_file() {
+    let (mut live, data) = start(1, 64, &[]).await;
+    let client = live.client(Duration::from_secs(600));
+    let session = client.open_session().await.unwrap();
+    fill(&data);
+    write_until_full(&live, &session).await;
+    // The node checks its files every 2 s, and such a check now waits behind the log.
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    live.cluster.terminate(0, WAIT_TIMEOUT);
+    assert!(!live.cluster.log(0).contains("is missing"), "{}", live.cluster.log(0));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -15,19 +15,42 @@ const UPTIME_MIN_S: u64 = 3;
 const CHECK_LINKS: &str = "Check the firewall, the MTU and the bandwidth between their peer ports.";
 
 /// Returns what each node says about itself. It asks none unless a member is unreachable.
-pub(super) async fn own_views(globals: &Globals, status: &GetStatusResponse) -> Result<Vec<Node>, Failure> {
+pub(super) async fn own_views(
+    globals: &Globals,
+    status: &GetStatusResponse,
+) -> Result<Vec<GetStatusResponse>, Failure> {
     if status.nodes.iter().all(|node| node.role() != Role::Unreachable) {
         return Ok(Vec::new());
     }
     let responses = ask_each_endpoint(globals, globals.context()?.known_endpoints(), Scope::Node).await?;
-    Ok(responses.into_iter().filter_map(|(_, response)| response.ok()).flat_map(|own| own.nodes).collect())
+    Ok(responses.into_iter().filter_map(|(_, response)| response.ok()).collect())
 }
 
 /// Corrects the problems with what the nodes say about themselves.
-pub(super) fn correct(status: &mut GetStatusResponse, own_views: &[Node]) {
-    if !own_views.is_empty() {
-        name_cut_links(status, own_views);
-        name_emptied_voters(status, own_views);
+pub(super) fn correct(status: &mut GetStatusResponse, own_views: &[GetStatusResponse]) {
+    let nodes: Vec<_> = own_views.iter().flat_map(|own| own.nodes.clone()).collect();
+    if !nodes.is_empty() {
+        name_cut_links(status, &nodes);
+        name_emptied_voters(status, &nodes);
+        blame_certificates(status, own_views);
+    }
+}
+
+/// A node with a bad certificate or `ca.crt` can't tell its peers about it.
+fn blame_certificates(status: &mut GetStatusResponse, own_views: &[GetStatusResponse]) {
+    let is_cause =
+        |problem: &&Problem| ["invalid_certificate", "certificate_expires"].contains(&problem.code.as_str());
+    for cause in own_views.iter().flat_map(|own| &own.problems).filter(is_cause) {
+        if !status.problems.contains(cause) {
+            status.problems.push(cause.clone());
+        }
+    }
+    if status.problems.iter().any(|problem| is_cause(&problem)) {
+        for problem in &mut status.problems {
+            problem.fix = problem
+                .fix
+                .replace(CHECK_LINKS, &format!("Check the reported certificates first. {CHECK_LINKS}"));
+        }
     }
 }
 
@@ -109,7 +132,7 @@ mod tests {
     fn links_are_named_only_between_nodes_that_run() {
         let nodes = vec![node(1, 60, &["n2", "n3"]), node(2, 0, &[]), node(3, 0, &[])];
         let mut status = GetStatusResponse { nodes, ..GetStatusResponse::default() };
-        correct(&mut status, &[node(2, 60, &["n1", "n3"])]);
+        name_cut_links(&mut status, &[node(2, 60, &["n1", "n3"])]);
         let texts: Vec<_> = status.problems.iter().map(|problem| problem.text.as_str()).collect();
         assert_eq!(texts.len(), 2, "{texts:?}");
         assert!(texts[0].starts_with("n1 gets no response from n2 to"), "{texts:?}");

@@ -38,7 +38,8 @@ struct KeyUsers {
 
 pub(super) async fn status(globals: &Globals, file: &Path) -> Result<Exit, Failure> {
     let key = crate::files::read_key(file)?;
-    let obstacles = KeyUsers::fetch(globals, &key).await?.obstacles(&key);
+    let users = KeyUsers::fetch(globals, &key).await?;
+    let obstacles = [users.obstacles(&key), users.locked_out(&key)].concat();
     print(globals, file, &key, &obstacles)?;
     Ok(if obstacles.is_empty() { Exit::OK } else { Exit::NO })
 }
@@ -60,6 +61,7 @@ pub(super) async fn rotate(globals: &Globals, file: &Path) -> Result<Exit, Failu
     }
     key.replace(file)?;
     print(globals, file, &key, &users.obstacles(&key))?;
+    remind_of_stored_copy(file);
     Ok(Exit::OK)
 }
 
@@ -69,7 +71,16 @@ pub(super) fn force(globals: &Globals, file: &Path) -> Result<Exit, Failure> {
     key.rotate(&SystemEntropy);
     key.replace(file)?;
     print(globals, file, &key, &["copy the file to all nodes".to_owned()])?;
+    remind_of_stored_copy(file);
     Ok(Exit::OK)
+}
+
+fn remind_of_stored_copy(file: &Path) {
+    say!(
+        "palisade: also replace the copy of {} that you store for recoveries; backups don't include the key, and an old one \
+         locks all clients out",
+        file.display()
+    );
 }
 
 impl KeyUsers {
@@ -100,6 +111,18 @@ impl KeyUsers {
             root_key_id,
             last_grant_index,
         })
+    }
+
+    /// Describes the principals whose access tokens come from keys that the file doesn't have. They don't hinder a rotation.
+    fn locked_out(&self, key: &ClusterKey) -> Vec<String> {
+        let ids = key.key_ids();
+        let has_other_key = |each: &&v1::Principal| each.key_ids.first().is_some_and(|id| !ids.contains(id));
+        let describe = |v1::Principal { name, .. }: &v1::Principal| {
+            format!(
+                "the access token of {name} depends on a key that isn't in this file; run: palisade access renew {name}"
+            )
+        };
+        self.principals.iter().filter(has_other_key).map(describe).collect()
     }
 
     /// Returns what the admin must do before the next step.

@@ -7,9 +7,10 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use rustls::pki_types::CertificateDer;
-use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
-use rustls::{RootCertStore, ServerConfig};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
+use rustls::{CertificateError, RootCertStore, ServerConfig};
 use tokio::sync::watch;
 
 use super::{Certificate, HTTP1, HTTP2, TlsError, parse_authorities, provider, uri_of};
@@ -77,6 +78,44 @@ impl PortSettings {
         })
     }
 
+    /// Verifies the port's own certificate as the other side would, if that trusts the same authorities. `host` is a name that the
+    /// certificate must cover. The error is a text that doesn't change over time.
+    pub fn verify(&self, host: Option<&str>) -> Result<(), String> {
+        self.verify_now(host).map_err(|error| match error {
+            rustls::Error::InvalidCertificate(why) => describe(&why),
+            other => other.to_string(),
+        })
+    }
+
+    fn verify_now(&self, host: Option<&str>) -> Result<(), rustls::Error> {
+        let own = self.certificate.0.end_entity_cert()?;
+        let (intermediates, now) = (&self.certificate.0.cert[1..], UnixTime::now());
+        let (parsed, algorithms) =
+            (ParsedCertificate::try_from(own)?, provider().signature_verification_algorithms);
+        verify_server_cert_signed_by_trust_anchor(
+            &parsed,
+            &self.authorities,
+            intermediates,
+            now,
+            algorithms.all,
+        )?;
+        if let Some(name) = host.and_then(|host| ServerName::try_from(host).ok()) {
+            verify_server_name(&parsed, &name)?;
+        }
+        if !self.is_for_clients() {
+            let verifier =
+                WebPkiClientVerifier::builder_with_provider(self.authorities.clone(), provider()).build();
+            let verifier = verifier.map_err(|why| rustls::Error::General(why.to_string()))?;
+            verifier.verify_client_cert(own, intermediates, now)?;
+        }
+        Ok(())
+    }
+
+    /// Returns what the URIs of all nodes begin with, or `None` at the client port.
+    pub fn node_prefix(&self) -> Option<&str> {
+        self.node_prefix.as_deref()
+    }
+
     pub(super) fn is_for_clients(&self) -> bool {
         self.node_prefix.is_none()
     }
@@ -91,6 +130,18 @@ impl PortSettings {
             io::Error::new(io::ErrorKind::InvalidData, text)
         })?;
         Ok(Some(name.to_owned()))
+    }
+}
+
+fn describe(error: &CertificateError) -> String {
+    match error {
+        CertificateError::UnknownIssuer | CertificateError::BadSignature => {
+            "no authority in ca.crt has issued it".to_owned()
+        }
+        CertificateError::ExpiredContext { .. } => "it has expired".to_owned(),
+        CertificateError::NotValidYetContext { .. } => "it isn't valid yet".to_owned(),
+        CertificateError::Other(other) => other.to_string(),
+        other => other.to_string(),
     }
 }
 

@@ -44,8 +44,11 @@ impl Flushed {
         let path = dir.join(NAME);
         let failed = |source| OpenError::io(&path, source);
         let confirmed: u64 = match disk.read(&path) {
-            Ok(bytes) => unseal(&bytes, "the number of the last fsync")
-                .map_err(|source| OpenError::decode(&path, source))?,
+            // Each flush rewrites the number, which repairs any damage to it. Bytes after it would stay, so they are ignored.
+            Ok(bytes) => {
+                unseal(bytes.get(..seal(&0_u64).len()).unwrap_or(&bytes), "the number of the last fsync")
+                    .map_err(|source| OpenError::decode(&path, source))?
+            }
             Err(error) if error.kind() == io::ErrorKind::NotFound && stored.is_none() => {
                 create(disk, dir, &path).map_err(failed)?;
                 0

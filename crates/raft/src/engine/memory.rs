@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use super::{Done, Engine, Identity, LogPoint, Record, Recovered, SavedVote, TAIL_BYTES};
 use crate::error::OpenError;
 use crate::flush_meter::FlushMeter;
+use crate::log_sizes::LogSizes;
 
 /// A running fsync notices a change of the delay after this time.
 const DELAY_CHECK: Duration = Duration::from_millis(100);
@@ -250,7 +251,12 @@ impl Durable {
         });
         let count = newest.count().max(1).min(self.records.len());
         let next_index = self.first + self.records.len() as u64;
+        let mut sizes = LogSizes::default();
+        for (index, record) in (self.first..).zip(&self.records) {
+            sizes.append(index..index + 1, record.stored_bytes() as u64);
+        }
         Recovered {
+            sizes,
             vote: self.vote,
             purged: self.purged,
             committed: self.committed,

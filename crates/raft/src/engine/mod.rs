@@ -34,10 +34,12 @@ use tokio::sync::{oneshot, watch};
 
 pub use self::copy::copy_log;
 pub use self::kind::EngineKind;
+pub(crate) use self::room::is_full;
 pub use self::segments::open_segments_on;
 pub use crate::codec::log::{Record, RecordKind};
 use crate::error::OpenError;
 use crate::flush_meter::FlushMeter;
+use crate::log_sizes::LogSizes;
 use crate::types::{LogId, Vote, log_id};
 
 /// Called when an operation is durable or has failed.
@@ -125,6 +127,17 @@ pub struct Recovered {
     pub log: Option<(u64, u64)>,
     /// The newest entries in the order of the log, with a total size of at most [`TAIL_BYTES`].
     pub tail: Vec<Record>,
+    pub sizes: LogSizes,
+}
+
+/// Damage that a running engine has found in its files.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Damage {
+    /// Names the file, and says what is wrong.
+    pub why: String,
+    pub is_repairable: bool,
+    /// The engine can delete a damaged file once all entries before this index are purged.
+    pub purge_before: Option<u64>,
 }
 
 /// Total size of the newest entries that a replica keeps in memory. This is enough for about 10,000 entries. For
@@ -161,7 +174,8 @@ pub trait Engine: Send + Sync + 'static {
 
     fn save_identity(&self, identity: Identity, done: Done);
 
-    /// Flushes the log although nothing has changed, to test the disk. The log doesn't grow by that.
+    /// Flushes the log although nothing has changed, to test the disk. The log doesn't grow by that. If the file that is being
+    /// written is damaged, the engine continues in a new one.
     fn flush_again(&self, done: Done) {
         done(Ok(()));
     }
@@ -169,6 +183,27 @@ pub trait Engine: Send + Sync + 'static {
     /// Checks that a restart would find the files that this engine writes to. An error names a file, and doesn't stop the engine.
     fn check_files(&self, done: Done) {
         done(Ok(()));
+    }
+
+    /// Reads one part of the files from the disk, and looks for [`damage`](Self::damage). The first part has the position 0.
+    /// Returns the position of the next one, if there is any. This can block.
+    fn scrub(&self, _position: u64) -> Option<u64> {
+        None
+    }
+
+    /// Returns the damage that `scrub` or `read` has found, until it is repaired.
+    fn damage(&self) -> Option<Damage> {
+        None
+    }
+
+    /// Returns how many damaged files this engine has replaced since it was opened.
+    fn repairs(&self) -> u64 {
+        0
+    }
+
+    /// Returns how many bytes of the disk one byte of the log can take.
+    fn space_factor(&self) -> u64 {
+        1
     }
 
     /// Reads durable entries from the start of `range`, up to a total size of `bytes_max`. The first entry is returned

@@ -17,14 +17,21 @@ use tokio::sync::{Notify, watch};
 
 use super::flusher::{Flusher, Op, Store, Write};
 use super::room::Room;
-use super::{Done, Engine, Identity, LogPoint, Record, Recovered, SavedVote};
+use super::{Damage, Done, Engine, Identity, LogPoint, Record, Recovered, SavedVote};
 use crate::error::OpenError;
 use crate::flush_meter::FlushMeter;
 
-/// Reads durable entries.
+/// Reads durable entries. [`Engine`] documents the methods.
 pub(super) trait Reader: Send + Sync + 'static {
-    /// See [`Engine::read`].
+    const SPACE_FACTOR: u64;
+
     fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Record>>;
+
+    fn scrub(&self, position: u64) -> Option<u64>;
+
+    fn damage(&self) -> Option<Damage>;
+
+    fn repairs(&self) -> u64;
 }
 
 /// Everything that an engine has after it has opened its files. `start` takes it.
@@ -104,6 +111,10 @@ pub(super) fn start<S: Store, R: Reader>(
 }
 
 impl<R> Threaded<R> {
+    fn reader(&self) -> Option<Arc<R>> {
+        self.reader.lock().clone()
+    }
+
     fn send(&self, write: Write, done: Option<Done>) {
         self.send_committed();
         self.send_op(Op::Write(write, done));
@@ -192,8 +203,23 @@ impl<R: Reader> Engine for Threaded<R> {
     }
 
     fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Record>> {
-        let reader = self.reader.lock().clone().ok_or_else(|| io::Error::other("the log was closed"))?;
-        reader.read(range, bytes_max)
+        self.reader().ok_or_else(|| io::Error::other("the log was closed"))?.read(range, bytes_max)
+    }
+
+    fn scrub(&self, position: u64) -> Option<u64> {
+        self.reader()?.scrub(position)
+    }
+
+    fn damage(&self) -> Option<Damage> {
+        self.reader()?.damage()
+    }
+
+    fn repairs(&self) -> u64 {
+        self.reader().map_or(0, |reader| reader.repairs())
+    }
+
+    fn space_factor(&self) -> u64 {
+        R::SPACE_FACTOR
     }
 
     fn blocks(&self) -> bool {

@@ -4,6 +4,7 @@
 //! caller names the receiver's ID, and belongs to the same incarnation of the cluster. This call skips both checks,
 //! because the caller uses it to find out these values.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -40,6 +41,17 @@ impl Replica {
                 Ok(Err(status)) => Err(unreachable(status.message())),
                 Err(_) => Err(unreachable(&format!("no response within {wait:?}"))),
             }
+        })
+    }
+
+    /// Returns whether another process with this node's ID responds at `address`. A copy can have all the same settings, so the
+    /// only sure sign is that the call didn't arrive here.
+    pub fn has_twin_at<'a>(&'a self, address: &'a str, wait: Duration) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            let (own, calls) = (self.credentials().identity(), self.calls_from_own_id());
+            let before = calls.load(Ordering::Relaxed);
+            let found = self.identify(Some(own.name.as_str()), address, wait).await;
+            found.is_ok_and(|found| found.node_id == own.node.0) && calls.load(Ordering::Relaxed) == before
         })
     }
 

@@ -3,6 +3,7 @@
 //! Each call first checks its sender (`caller.rs`).
 
 use std::pin::Pin;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -88,8 +89,12 @@ impl Peer for PeerService {
         let state = (request.into_inner(), self.replica.clone());
         let appends = stream::unfold(state, move |(mut messages, replica)| async move {
             let message = messages.message().await.ok()??;
+            let bytes = message.body.len() as u64;
             let append = decode_append(message.body).map_err(|why| invalid_message(&replica, &why)).ok()?;
             replica.check_vote(from, &append.vote).ok()?;
+            if !append.entries.is_empty() {
+                replica.compaction().slow_down(bytes).await;
+            }
             Some((append, (messages, replica)))
         });
         let contact = self.replica.leader_contact().clone();
@@ -149,6 +154,9 @@ impl Peer for PeerService {
                 "this node belongs to cluster {}, not {requested}",
                 identity.cluster
             )));
+        }
+        if node_id == identity.node.0 {
+            self.replica.calls_from_own_id().fetch_add(1, Ordering::Relaxed);
         }
         Ok(Response::new(self.replica.describe(NodeId(node_id))))
     }

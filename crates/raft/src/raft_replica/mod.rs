@@ -23,7 +23,7 @@ mod watch;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use openraft::ServerState;
@@ -40,6 +40,7 @@ use tokio::task::JoinHandle;
 use self::admission::Admission;
 use self::leader_contact::LeaderContact;
 use crate::codec::log::{COMMAND_BYTES_MAX, encode_command};
+use crate::compaction::Compaction;
 use crate::elections::Elections;
 use crate::engine::Engine;
 use crate::error::{BootstrapError, ProposeError, ReplicaFailure, StartError, Stopped};
@@ -80,17 +81,20 @@ struct Inner {
     timeouts: Timeouts,
     elections: Arc<Elections>,
     admission: Admission,
+    compaction: Arc<Compaction>,
     leadership: tokio_watch::Receiver<Leadership>,
     failed: tokio_watch::Receiver<Option<ReplicaFailure>>,
     introduction: Mutex<Introduction>,
     leader_contact: Arc<LeaderContact>,
+    /// Counts the `Identify` calls whose caller has this node's ID.
+    calls_from_own_id: AtomicU64,
     /// The last result of `is_pristine`. Once it is false, it stays false.
     pristine: AtomicBool,
     /// False between `pause_voting` and `resume_voting`.
     may_vote: AtomicBool,
     /// True while this leader has no majority, and sends no heartbeats (`silence.rs`).
     is_silent: Arc<AtomicBool>,
-    /// The tasks of the modules `watch` and `snapshot_repair`.
+    /// The tasks of the modules `watch`, `silence`, `snapshot_repair` and `compaction`.
     tasks: Vec<JoinHandle<()>>,
 }
 
@@ -109,7 +113,7 @@ impl Replica {
 
     /// Returns which commands the log accepts now.
     pub fn load_level(&self) -> LoadLevel {
-        self.inner.admission.load_level()
+        self.inner.admission.load_level().max(self.inner.compaction.load_level())
     }
 
     /// Returns the memory that pending commands need, in bytes.
@@ -301,6 +305,14 @@ impl Replica {
 
     pub(crate) fn leader_contact(&self) -> &Arc<LeaderContact> {
         &self.inner.leader_contact
+    }
+
+    pub(crate) fn calls_from_own_id(&self) -> &AtomicU64 {
+        &self.inner.calls_from_own_id
+    }
+
+    pub(crate) fn compaction(&self) -> &Compaction {
+        &self.inner.compaction
     }
 
     pub(crate) fn shared(&self) -> &Shared {

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use openraft::errors::{Fatal, RaftError};
 use openraft::storage::RaftLogStorage;
@@ -16,6 +16,7 @@ use super::admission::{Admission, SLOW_COMMIT};
 use super::silence::Silence;
 use super::watch::watch;
 use super::{Inner, Replica};
+use crate::compaction::Compaction;
 use crate::elections::Elections;
 use crate::engine::{Engine, Identity, LogPoint, Recovered};
 use crate::error::{OpenError, StartError};
@@ -61,7 +62,9 @@ pub(super) async fn start(
     let directory = Arc::new(Directory::new(host.net.clone(), credentials.clone(), timeouts));
     let elections = Arc::new(Elections::new(timeouts));
     let is_cut_off = tokio::sync::watch::Sender::new(false);
+    let first_offered = tokio::sync::watch::Sender::new(0);
     let peers = Peers {
+        first_offered: first_offered.subscribe(),
         is_cut_off: is_cut_off.subscribe(),
         directory: directory.clone(),
         credentials: credentials.clone(),
@@ -77,6 +80,7 @@ pub(super) async fn start(
             .await
             .map_err(|source| OpenError::io(engine.path(), source))?;
     }
+    let sizes = log.sizes.clone();
     let raft = Raft::new(config.node.0, Arc::new(raft_config), peers, log, machine).await;
     let not_started = |fatal: Fatal<Types>| match *shared.too_old.borrow() {
         Some(too_old) => OpenError::TooOld(too_old).into(),
@@ -92,6 +96,16 @@ pub(super) async fn start(
     raft.with_raft_state(|_| ()).await.map_err(not_started)?;
     let (leadership, failed, watcher) = watch(&raft, engine.failed(), shared.too_old.subscribe());
     let repair = tokio::spawn(shared.snapshots.clone().repair(raft.clone()));
+    let compaction = Arc::new(Compaction {
+        raft: raft.clone(),
+        shared: shared.clone(),
+        engine: engine.clone(),
+        sizes,
+        limit: config.size_limit,
+        keep_log: config.keep_log,
+        first_offered,
+    });
+    let compacting = tokio::spawn(compaction.clone().run());
     let is_silent = Arc::<AtomicBool>::default();
     let silence = Silence { raft: raft.clone(), timeouts, is_silent: is_silent.clone(), is_cut_off };
     let silence = tokio::spawn(silence.run(leadership.clone()));
@@ -107,14 +121,16 @@ pub(super) async fn start(
         timeouts,
         elections,
         admission: Admission::new(timeouts.stretch(SLOW_COMMIT)),
+        compaction,
         leadership,
         failed,
         introduction: Mutex::new(Introduction::default()),
         leader_contact: Arc::default(),
+        calls_from_own_id: AtomicU64::new(0),
         pristine: AtomicBool::new(pristine),
         may_vote: AtomicBool::new(true),
         is_silent,
-        tasks: vec![watcher, repair, silence],
+        tasks: vec![watcher, repair, silence, compacting],
     };
     Ok(Replica { inner: Arc::new(inner) })
 }

@@ -6,13 +6,18 @@ use std::time::Duration;
 use palisade_host::BoxFuture;
 
 use super::Replica;
-use crate::engine::result_of;
+use crate::engine::{Damage, result_of};
 use crate::flush_meter::FlushTimes;
 
 impl Replica {
     /// Fails if a restart wouldn't find a file of the log. The replica continues all the same.
     pub fn check_files(&self) -> BoxFuture<'_, io::Result<()>> {
-        Box::pin(result_of(|done| self.inner.engine.check_files(done)))
+        let engine = &self.inner.engine;
+        Box::pin(async move {
+            let checked = result_of(|done| engine.check_files(done)).await;
+            // An engine that has failed returns that error instead, and `failed` reports it.
+            checked.or_else(|error| if engine.failed().borrow().is_some() { Ok(()) } else { Err(error) })
+        })
     }
 
     /// Flushes the log although nothing has changed. This counts like any other flush: a failure stops the replica, and a full disk
@@ -34,6 +39,21 @@ impl Replica {
     /// Returns the free disk space below which the log can't grow.
     pub fn free_bytes_min(&self) -> u64 {
         self.inner.engine.free_bytes_min()
+    }
+
+    /// Returns the most disk space that the log and the snapshots can need, with the default settings and the current table.
+    pub fn disk_bytes_max(&self) -> u64 {
+        self.inner.compaction.disk_bytes_max()
+    }
+
+    /// Returns the damage in the log that isn't repaired yet.
+    pub fn log_damage(&self) -> Option<Damage> {
+        self.inner.engine.damage()
+    }
+
+    /// Returns how many damaged files of the log this replica has replaced.
+    pub fn log_repairs(&self) -> u64 {
+        self.inner.engine.repairs()
     }
 
     /// Returns whether the log waits because the disk is full.

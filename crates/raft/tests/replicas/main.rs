@@ -1,11 +1,12 @@
 //! Tests of replicas that run in this process and talk over real sockets.
 //!
 //! A replica is one node's part of the replicated log. `cluster` tests clusters of one or three replicas. In
-//! `snapshots`, the test itself acts as the leader, and sends messages to a single replica.
+//! `snapshots`, the test itself acts as the leader, and sends messages to a single replica. `size` tests the log's limit in bytes.
 //!
 //! This file has the helpers. Start with `Node` and `start_three_nodes`.
 
 mod cluster;
+mod size;
 mod snapshots;
 
 use std::collections::BTreeMap;
@@ -68,7 +69,7 @@ struct Node {
     /// The same log as `engine`, with its concrete type. The tests use it to inspect the log and to simulate disk
     /// failures.
     memory: MemoryEngine,
-    snapshots: MemorySnapshots,
+    snapshots: size::HeldSnapshots,
     recorder: Recorder,
     /// The number of gRPC calls that this node has received. A stream counts as one call.
     calls: Arc<AtomicUsize>,
@@ -136,7 +137,7 @@ impl Node {
         let memory = MemoryEngine::new(Duration::from_micros(500));
         let engine: Arc<dyn Engine> = Arc::new(memory.clone());
         save_identity(&engine, identity(id)).await.expect("the identity is saved");
-        let (snapshots, recorder) = (MemorySnapshots::default(), Recorder::default());
+        let (snapshots, recorder) = (size::HeldSnapshots::default(), Recorder::default());
         let (address, calls) = ("127.0.0.1:0".into(), Arc::default());
         let mut node = Self { id, address, engine, memory, snapshots, recorder, calls, running: None };
         node.run(config).await;

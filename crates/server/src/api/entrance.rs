@@ -17,7 +17,7 @@ use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt;
 use palisade_host::BoxFuture;
 use tokio::runtime::Handle;
-use tokio::task::JoinSet;
+use tokio::sync::oneshot;
 use tower::ServiceExt;
 
 use super::port::Protection;
@@ -48,11 +48,18 @@ impl Entrance {
         let thread = self.request_thread.as_ref().filter(|_| !is_frequent_grpc);
         let routed = self.routes.clone().oneshot(request);
         let Some(thread) = thread else { return routed.boxed() };
-        // Dropping the set cancels the handler if the caller goes away.
-        let mut handler = JoinSet::new();
-        handler.spawn_on(routed, thread);
+        // If the caller goes away, the handler still runs until it has to wait, as it does without I/O threads.
+        let (caller, is_gone) = oneshot::channel::<()>();
+        let handler = thread.spawn(async move {
+            tokio::select! {
+                biased;
+                response = routed => Some(response),
+                _ = is_gone => None,
+            }
+        });
         Box::pin(async move {
-            let response = handler.join_next().await.and_then(Result::ok);
+            let response = handler.await.ok().flatten();
+            drop(caller);
             response.unwrap_or_else(|| Ok(StatusCode::SERVICE_UNAVAILABLE.into_response()))
         })
     }

@@ -8,7 +8,6 @@ use std::time::Duration;
 use palisade_core::access::Caller;
 use palisade_proto::SecondCopy;
 use palisade_proto::v1::{self, ClientFrame, item::Item, request::Op, response};
-use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Api;
@@ -40,7 +39,6 @@ pub(super) struct InternalStream<'a> {
     on_new_leader: OnNewLeader,
     /// True once the requests were sent to a leader, so that they may be in the log.
     is_sent: bool,
-    _permit: SemaphorePermit<'a>,
 }
 
 impl<'a> InternalStream<'a> {
@@ -57,17 +55,10 @@ impl<'a> InternalStream<'a> {
             Limit::Keepalives => &api.keepalives,
             Limit::Releases => &api.releases,
         };
-        let permit = permits.try_acquire().map_err(|_| error::overloaded())?;
+        let permit = permits.clone().try_acquire_owned().map_err(|_| error::overloaded())?;
         let stream = api.router.open(&api.coordinator, caller.clone(), StreamKind::Unary);
-        Ok(Self {
-            api,
-            stream,
-            signed: Signed::default(),
-            requests,
-            on_new_leader,
-            is_sent: false,
-            _permit: permit,
-        })
+        stream.permit.get_or_init(|| permit);
+        Ok(Self { api, stream, signed: Signed::default(), requests, on_new_leader, is_sent: false })
     }
 
     /// Returns the responses and events of the next frame, or `None` if the deadline passes first.

@@ -76,11 +76,11 @@ pub(crate) struct Shared {
     pub(crate) router: Arc<Router>,
     watches: Arc<Watches>,
     /// Limits the unary calls in progress.
-    calls: Semaphore,
+    calls: Arc<Semaphore>,
     /// Limits the unary keepalives in progress. They have their own limit, so that waiting calls can't block them.
-    keepalives: Semaphore,
+    keepalives: Arc<Semaphore>,
     /// Limits the batches and the unary releases in progress.
-    releases: Semaphore,
+    releases: Arc<Semaphore>,
     /// Limits the polls that wait for news.
     polls: Semaphore,
     signing_threads: Arc<SigningThreads>,
@@ -108,9 +108,9 @@ impl Api {
             coordinator,
             router,
             watches,
-            calls: Semaphore::new(limits.calls_max),
-            keepalives: Semaphore::new(limits.calls_max),
-            releases: Semaphore::new(limits.calls_max),
+            calls: Arc::new(Semaphore::new(limits.calls_max)),
+            keepalives: Arc::new(Semaphore::new(limits.calls_max)),
+            releases: Arc::new(Semaphore::new(limits.calls_max)),
             polls: Semaphore::new(limits.connections_max),
             signing_threads: Arc::default(),
             survey: parking_lot::Mutex::default(),

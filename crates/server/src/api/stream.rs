@@ -68,9 +68,10 @@ async fn read(
     let mut revoked = std::pin::pin!(api.state.revoked(&authenticated));
     loop {
         let frame = tokio::select! {
+            biased;
             error = &mut revoked => Some(Err(error::status(&error))),
             frame = frames.next() => frame,
-            () = response_dropped.cancelled() => return stream.flush().await,
+            () = response_dropped.cancelled() => return,
         };
         let ended = match frame {
             Some(Ok(frame)) => handle(&api, client, &stream, frame).await.err(),
@@ -92,7 +93,7 @@ async fn read(
 async fn handle(
     api: &Api,
     client: Option<IpAddr>,
-    stream: &EdgeStream,
+    stream: &Arc<EdgeStream>,
     mut frame: v1::ClientFrame,
 ) -> Result<(), Status> {
     if let Err(error) = api.admit(client, frame.requests.len()) {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use palisade_core::ids::{ClusterName, NodeName};
 use palisade_core::limits::Limits;
-use palisade_raft::EngineKind;
+use palisade_raft::{EngineKind, SizeLimit};
 
 pub use self::limits::{ApiLimits, RejectionLimits, WatchLimits};
 use self::timing::Timing;
@@ -101,6 +101,8 @@ pub struct ServerConfig {
     pub snapshot_every: u64,
     /// Number of log entries before a snapshot that are kept, so that a slow follower can catch up without the snapshot.
     pub keep_log: u64,
+    /// Says whether the size of the entries lowers these two numbers.
+    pub size_limit: SizeLimit,
     /// The leader raises the cluster version when all members have supported a newer one for this time.
     pub upgrade_after: Duration,
     /// Number of log entries between two comparisons of the nodes' lock tables. The interval grows for large tables.
@@ -108,6 +110,8 @@ pub struct ServerConfig {
     pub compare_every: u64,
     /// Number of threads that serve the connections of clients. With 0, the runtime that starts the node serves them.
     pub io_threads: usize,
+    /// Passes requests through the queue of the I/O threads even if there are none. Simulations test the queue with this.
+    pub uses_intake: bool,
     /// The cluster key. `None` is allowed only with `insecure`, and grants then have no sequencer.
     pub key: Option<KeySource>,
     /// Turns off TLS and access tokens, so that every caller may do everything.
@@ -179,6 +183,8 @@ impl ServerConfig {
             compare_every: 4_096,
             io_threads: 0,
             keep_log: 200_000,
+            size_limit: SizeLimit::default(),
+            uses_intake: false,
             upgrade_after: Duration::from_secs(3_600),
             key: None,
             insecure: false,

@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
-use palisade_host::{BoxFuture, BoxedIo, Listener};
+use palisade_host::{BoxFuture, BoxedIo, ConnectionControl, Listener};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -20,6 +20,15 @@ const AT_ONCE_MAX: u32 = 500;
 const INTERVAL: Duration = Duration::from_millis(2);
 /// With the leadership transfer, this stays within the 10 s after which Docker kills a process.
 const DRAIN_MAX: Duration = Duration::from_secs(6);
+/// After its turn, a connection has this time to finish its calls.
+const CALLS_WAIT: Duration = Duration::from_millis(500);
+
+/// Ends a connection without failing its calls. Only those that never finish by themselves, such as streams, are cut off.
+pub(crate) async fn end(connection: &ConnectionControl) {
+    connection.shut_down();
+    sleep(CALLS_WAIT).await;
+    connection.close();
+}
 
 #[derive(Default)]
 pub(crate) struct Drain {

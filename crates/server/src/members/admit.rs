@@ -140,10 +140,7 @@ async fn check_not_a_copy(
         && found.node_id == node.0
         && found.peer_address != moves_to
     {
-        return Err(Denial::Never(format!(
-            "{name} runs at {peer_address}, and this data directory is a copy of its own; start this node with an empty \
-             directory and another name"
-        )));
+        return Err(Denial::Never(super::copies::refusal(name, peer_address)));
     }
     Ok(())
 }

@@ -52,7 +52,7 @@ pub enum JoinError {
          the same locks. Move this node's data directory away and start it with --join; it then joins as a new node"
     )]
     SecondCluster { peer: String },
-    /// The leader has refused this node's `Join` with this message.
+    /// The leader has refused this node's `Join` with this message, or would do so.
     #[error("{0}")]
     Refused(String),
 }

@@ -21,7 +21,7 @@ use tonic::{Request, Status};
 use super::admit::{IDENTIFY_WAIT, admit};
 use super::error::JoinError;
 use super::state_log::StateLog;
-use super::{bootstrap, incarnations};
+use super::{bootstrap, copies, incarnations};
 use crate::config::ServerConfig;
 use crate::monitoring::vitals::Obstacle;
 use crate::node_state::NodeState;
@@ -74,7 +74,19 @@ pub(crate) async fn stay_member(state: &NodeState) -> Result<Infallible, JoinErr
     tokio::select! {
         biased;
         failed = run(state) => failed,
+        failed = exit_if_copy(state) => failed,
         never = end_pause => never,
+    }
+}
+
+/// This runs beside the surveys, so that a node that can't reach its own address doesn't join any later.
+async fn exit_if_copy(state: &NodeState) -> Result<Infallible, JoinError> {
+    copies::check_own_addresses(state).await?;
+    loop {
+        sleep(CHECK_EVERY).await;
+        if !is_in_contact(state) {
+            copies::check_own_addresses(state).await?;
+        }
     }
 }
 
@@ -309,6 +321,7 @@ fn is_same_cluster(state: &NodeState, address: &str, other: &IdentifyResponse) -
         incarnations::check(&own, is_in_contact(state), is_member, other)?;
         return Ok(false);
     }
+    copies::check_leader(&own, other)?;
     // If `other` leads, `confirmed` is the last committed entry that this node has acknowledged to it. A shorter log means that
     // this node's disk is an old copy.
     let end = state.replica.log_end().0;

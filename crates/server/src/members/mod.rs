@@ -2,6 +2,7 @@
 //!
 //! - `join` runs on every node. It finds the leader and asks to become a member.
 //! - `bootstrap` creates the cluster if there is none yet.
+//! - `copies` stops a node whose data is a copy of a running node's.
 //! - `admit` handles the requests to join at the leader, and adds new nodes as learners.
 //! - `policy` decides which members should be voters. It has only pure functions.
 //! - `voters` runs on the leader, and carries out the decisions of `policy`. It learns from `node_state/member_progress.rs` which
@@ -11,6 +12,7 @@
 
 mod admit;
 mod bootstrap;
+mod copies;
 mod error;
 mod incarnations;
 mod join;

@@ -8,12 +8,12 @@ pub(crate) mod error;
 mod listen;
 pub(crate) mod restart;
 mod servers;
+mod stop;
 pub(crate) mod storage;
 mod trace;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use palisade_core::ids::NodeId;
@@ -45,10 +45,6 @@ use crate::tasks::{
 };
 use crate::watches::Watches;
 
-/// A stopping leader tries to transfer the leadership for this time.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
-/// When the node stops, pending responses may take this long to be sent.
-const DRAIN_WAIT: Duration = Duration::from_millis(300);
 /// How long a restart in the same process waits for its data directory and ports to become free. They can stay in use for a
 /// moment if this process has just forked a child, which keeps all file descriptors until it calls `exec`.
 const RELEASE_WAIT: Duration = Duration::from_secs(3);
@@ -159,6 +155,7 @@ impl Node {
             election_max: config.timing.election_max,
             snapshot_every: config.snapshot_every,
             keep_log: config.keep_log,
+            size_limit: config.size_limit,
             keys: Some(keyring.clone()),
         };
         let watches = Watches::new(config.watch);
@@ -181,7 +178,8 @@ impl Node {
         // needs the observer. So the observer gets the coordinator only now.
         let _ = coordinator_slot.set(coordinator.clone());
 
-        let (intake, take_frames) = io_threads.is_some().then(|| Intake::new(coordinator.clone())).unzip();
+        let uses_intake = io_threads.is_some() || config.uses_intake;
+        let (intake, take_frames) = uses_intake.then(Intake::new).unzip();
         let (failed, failure) = watch::channel(None);
         let mut node = Self {
             client_address,
@@ -197,7 +195,7 @@ impl Node {
             failure,
         };
         node.serve_peers(peer_listener, failed.clone());
-        node.serve_clients(node.state.drain.guard(client_listener), failed.clone())?;
+        node.serve_clients(node.state.drain.guard(client_listener))?;
         if let Some(address) = &config.metrics_listen {
             let listener = listen(&host, address).await?;
             node.serve_metrics(bound_address(address, listener.local_addr())?, listener, failed.clone());
@@ -294,30 +292,6 @@ impl Node {
                 return Failure::Listener("all tasks of the node have ended".to_owned());
             }
         }
-    }
-
-    /// Stops the node: transfers the leadership, sends pending responses, and closes the listeners and then the log.
-    pub async fn stop(mut self) {
-        self.state.is_stopping.store(true, Ordering::Relaxed);
-        if self.serves() && self.state.replica.membership().voters.len() > 1 {
-            let node = &self.state.config.name;
-            let replica = &self.state.replica;
-            if replica.transfer_leadership(replica.stretch(TRANSFER_TIMEOUT)).await {
-                tracing::info!(%node, "transferred the leadership");
-            } else {
-                tracing::warn!(%node, "could not transfer the leadership; the other nodes must elect a leader");
-            }
-        }
-        self.state.drain.run().await;
-        // Requests that are still open get their responses now.
-        tokio::time::sleep(DRAIN_WAIT).await;
-        self.router.end_all(&tonic::Status::unavailable("this node stops; connect to another one"));
-        self.watches.stop();
-        self.listeners.cancel();
-        // The clients receive the end of their streams now.
-        tokio::time::sleep(DRAIN_WAIT).await;
-        self.state.replica.shutdown().await;
-        self.tasks.shutdown().await;
     }
 }
 

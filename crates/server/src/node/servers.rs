@@ -1,12 +1,17 @@
 //! Starts the servers of a node's ports: for peers, for clients and for metrics.
 
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::stream::{self, StreamExt};
 use palisade_host::Incoming;
 use palisade_proto::raft::v1::relay_server::RelayServer;
 use tokio::runtime::Handle;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+use tonic::transport::server::Connected;
 
 use super::error::NodeError;
 use super::{FailureSender, Node};
@@ -44,7 +49,6 @@ impl Node {
     pub(super) fn serve_clients(
         &mut self,
         listener: Box<dyn palisade_host::Listener>,
-        failed: FailureSender,
     ) -> Result<(), NodeError> {
         let api = Api::new(self.coordinator.clone(), self.router.clone(), self.watches.clone());
         let health = tonic_health::server::HealthReporter::new();
@@ -65,12 +69,8 @@ impl Node {
             let _entered = io.enter();
             Incoming::at_most(self.state.config.api_limits.connections_max, listener)
         };
-        let server = palisade_host::server_for_clients(CLIENT_KEEPALIVE).serve_with_incoming_shutdown(
-            tower::service_fn(move |request| entrance.clone().serve(request)),
-            incoming.with_tls(self.state.keyring.client_port.clone()),
-            self.listeners.clone().cancelled_owned(),
-        );
-        self.tasks.spawn_on(report_failure(server, failed, "clients"), &io);
+        let incoming = incoming.with_tls(self.state.keyring.client_port.clone());
+        self.tasks.spawn_on(serve_each(incoming, entrance, self.listeners.clone()), &io);
         self.tasks.spawn(api.catch_up_after_start());
         self.tasks.spawn(readiness::run(self.state.clone(), self.router.clone(), health));
         Ok(())
@@ -99,6 +99,23 @@ impl Node {
                 self.listeners.clone().cancelled_owned(),
             );
         self.tasks.spawn(report_failure(server, failed, "metrics"));
+    }
+}
+
+/// Serves the connections of clients until `stop`. Each gets its own server, because tonic can only shut down all connections of
+/// a server at once.
+async fn serve_each(mut incoming: Incoming, entrance: Arc<Entrance>, stop: CancellationToken) {
+    let service = tower::service_fn(move |request| entrance.clone().serve(request));
+    // Dropping a server shuts its connection down gracefully, too.
+    let mut servers = JoinSet::new();
+    while let Some(Some(Ok(connection))) = stop.run_until_cancelled(incoming.next()).await {
+        let control = connection.connect_info().connection;
+        servers.spawn(palisade_host::server_for_clients(CLIENT_KEEPALIVE).serve_with_incoming_shutdown(
+            service.clone(),
+            stream::iter([Ok::<_, Infallible>(connection)]).chain(stream::pending()),
+            async move { control.ending().await },
+        ));
+        while servers.try_join_next().is_some() {}
     }
 }
 

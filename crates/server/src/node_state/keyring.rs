@@ -1,24 +1,24 @@
 //! Keeps the cluster key and the certificates of a running node, and reads their files again when they change.
 //!
 //! Each port uses the certificates in the directory that the admin has named, or else certificates that are derived from the
-//! cluster key. If a changed file is invalid, the node logs that and continues with what it has.
+//! cluster key. The key and the two directories are reloaded independently. If one is invalid, the node reports that and continues
+//! with what it has.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use palisade_core::ids::{ClusterId, WallTime};
-use palisade_host::tls::{
-    Certificate, NODE_NAME, PortSettings, PortTls, TlsError, certificates_of, has_private_key,
-};
+use palisade_host::tls::{NODE_NAME, PortSettings, PortTls, certificates_of};
 use palisade_host::{SharedClock, SharedNet, host_of};
 use palisade_raft::PeerKeys;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
+use super::certificates::{Certificates, Port};
 use crate::config::{KeySource, ServerConfig};
-use crate::security::keys::{ClusterKey, Expiry, KeyError, read_private, read_public};
+use crate::security::keys::{ClusterKey, Expiry, KeyError, read_private};
 use crate::security::signer::KeySet;
 
 /// Time between two checks whether a file has changed.
@@ -30,10 +30,18 @@ const REMIND_EVERY: u64 = 86_400_000_000;
 pub(crate) struct Keyring {
     pub(crate) config: Arc<ServerConfig>,
     current: watch::Sender<Loaded>,
+    faults: Mutex<Faults>,
     /// The TLS settings of the client port. `None` with `--insecure`.
     pub(crate) client_port: Option<PortTls>,
     /// The TLS settings of the peer port. `None` with `--insecure`.
     pub(crate) peer_port: Option<PortTls>,
+}
+
+/// What is wrong with the files on the disk.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(crate) struct Faults {
+    pub(crate) key: Option<String>,
+    pub(crate) certificates: Vec<String>,
 }
 
 /// The files that are in use, and what was computed from them.
@@ -48,31 +56,31 @@ pub(crate) struct Loaded {
 }
 
 /// The contents of the files. `None` means that the configuration doesn't name the file or directory.
-#[derive(PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 struct Files {
     key: Option<Zeroizing<String>>,
-    client_port: Option<TlsFiles>,
-    peer_port: Option<TlsFiles>,
-}
-
-/// The contents of a directory with certificates, in PEM format.
-#[derive(PartialEq, Eq)]
-struct TlsFiles {
-    chain: String,
-    key: Zeroizing<String>,
-    authorities: String,
+    client_port: Option<Certificates>,
+    peer_port: Option<Certificates>,
 }
 
 impl Keyring {
     pub(crate) fn open(config: Arc<ServerConfig>) -> Result<Self, KeyError> {
         let loaded = Loaded::new(&config, Files::read(&config)?)?;
         let (client_port, peer_port) = loaded.ports(&config)?.unzip();
-        Ok(Self {
+        let certificates = loaded.files.certificates().filter_map(Certificates::fault).collect();
+        let keyring = Self {
             config,
             current: watch::Sender::new(loaded),
+            faults: Mutex::default(),
             client_port: client_port.map(PortTls::new),
             peer_port: peer_port.map(PortTls::new),
-        })
+        };
+        keyring.report(Faults { key: None, certificates });
+        Ok(keyring)
+    }
+
+    pub(crate) fn faults(&self) -> Faults {
+        self.faults.lock().clone()
     }
 
     /// Returns `None` if the node runs without a key.
@@ -116,7 +124,7 @@ impl Keyring {
         if self.current.borrow().files == (Files { key: None, client_port: None, peer_port: None }) {
             return;
         }
-        let (mut last_error, mut last_reminder) = (None, None);
+        let mut last_reminder = None;
         loop {
             let now = WallTime(clock.wall_micros());
             let reminder = self.expiry_problem(now).map(|problem| (problem, now.0 / REMIND_EVERY));
@@ -127,27 +135,49 @@ impl Keyring {
             tokio::time::sleep(RELOAD_EVERY).await;
             let keyring = self.clone();
             // Read the files on another thread, because a slow file system must not delay Raft's heartbeats.
-            let Ok(reloaded) = tokio::task::spawn_blocking(move || keyring.reload()).await else { return };
-            let error = reloaded.err().map(|error| error.to_string());
-            // Log each error once, and not again at every check.
-            if let Some(why) = error.as_ref().filter(|_| error != last_error) {
-                tracing::warn!(
-                    why,
-                    "could not load a changed key or certificate, so the previous ones stay in use"
-                );
-            }
-            last_error = error;
+            let Ok(faults) = tokio::task::spawn_blocking(move || keyring.reload()).await else { return };
+            self.report(faults);
         }
     }
 
-    fn reload(&self) -> Result<(), KeyError> {
-        let files = Files::read(&self.config)?;
+    /// Logs each fault once, and not again at every check.
+    fn report(&self, faults: Faults) {
+        let before = std::mem::replace(&mut *self.faults.lock(), faults.clone());
+        if let Some(why) = faults.key.filter(|why| Some(why) != before.key.as_ref()) {
+            tracing::warn!(why, "could not load a changed key, so the previous one stays in use");
+        }
+        for fault in faults.certificates.iter().filter(|fault| !before.certificates.contains(fault)) {
+            tracing::warn!("{fault}");
+        }
+    }
+
+    fn reload(&self) -> Faults {
+        let mut files = self.current.borrow().files.clone();
+        let mut certificates = Vec::new();
+        for port in [&mut files.client_port, &mut files.peer_port].into_iter().flatten() {
+            let (reloaded, fault) = port.reload();
+            *port = reloaded;
+            certificates.extend(fault);
+        }
+        let with_new_key = read_key(&self.config).and_then(|key| self.load(Files { key, ..files.clone() }));
+        if with_new_key.is_err() {
+            certificates.extend(self.load(files).err().map(|error| error.to_string()));
+        }
+        // Both ports can use the same directory.
+        certificates.dedup();
+        Faults { key: with_new_key.err().map(|error| error.to_string()), certificates }
+    }
+
+    fn load(&self, files: Files) -> Result<(), KeyError> {
         if files == self.current.borrow().files {
             return Ok(());
         }
         let mut loaded = Loaded::new(&self.config, files)?;
         loaded.switched_at = self.current.borrow().switch_time_of(&loaded);
         loaded.check_cluster(self.key().map(|key| key.cluster_id()))?;
+        if loaded.key.as_ref().zip(self.key()).is_some_and(|(new, current)| new.is_retired_by(&current)) {
+            return Err(KeyError::Retired);
+        }
         if let (Some((clients, peers)), Some(client_port), Some(peer_port)) =
             (loaded.ports(&self.config)?, &self.client_port, &self.peer_port)
         {
@@ -192,22 +222,12 @@ impl Loaded {
         };
         let client_authority = match &files.client_port {
             _ if config.insecure => None,
-            Some(files) => Some(certificates_of(&files.authorities)),
+            Some(files) => Some(certificates_of(files.authorities())),
             None => key.as_ref().map(|key| key.authority()),
         };
         let public_keys = Arc::new(key.as_ref().map(|key| key.public_keys()).unwrap_or_default());
-        let folders = [(&config.tls, &files.client_port), (&config.peer_tls, &files.peer_port)];
-        let mut expiries = Vec::new();
-        for (folder, files) in
-            folders.into_iter().filter_map(|(folder, files)| folder.as_ref().zip(files.as_ref()))
-        {
-            if has_private_key(&files.authorities) {
-                let file = folder.join("ca.crt");
-                tracing::warn!(file = %file.display(), "this file has a private key, which the node ignores; remove the key from it");
-            }
-            expiries.extend(Expiry::of_folder(folder, &files.chain, &files.authorities));
-        }
-        let expiry = expiries.into_iter().min();
+        files.certificates().for_each(Certificates::warn_of_private_key);
+        let expiry = files.certificates().filter_map(Certificates::expiry).min();
         Ok(Self { files, key, public_keys, client_authority, expiry, switched_at: None })
     }
 
@@ -229,16 +249,12 @@ impl Loaded {
         // `ServerConfig::check` has made sure that only an insecure node lacks the key.
         let Some(key) = self.key.as_ref().filter(|_| !config.insecure) else { return Ok(None) };
         let name = config.name.as_str();
-        let clients = match self.files.client_port.as_ref().zip(config.tls.as_ref()) {
-            Some((files, directory)) => {
-                files.settings(directory, |own| PortSettings::for_clients(own, Some(&files.authorities)))?
-            }
+        let clients = match &self.files.client_port {
+            Some(certificates) => certificates.settings()?,
             None => PortSettings::for_clients(key.client_port_certificate(hosts(config))?, None)?,
         };
-        let peers = match self.files.peer_port.as_ref().zip(config.peer_tls.as_ref()) {
-            Some((files, directory)) => {
-                files.settings(directory, |own| PortSettings::for_peers(own, &files.authorities, name))?
-            }
+        let peers = match &self.files.peer_port {
+            Some(certificates) => certificates.settings()?,
             None => {
                 PortSettings::for_peers(key.peer_certificate(&config.name)?, &key.peer_authorities(), name)?
             }
@@ -260,32 +276,23 @@ fn hosts(config: &ServerConfig) -> Vec<String> {
 
 impl Files {
     fn read(config: &ServerConfig) -> Result<Self, KeyError> {
-        let key = match &config.key {
-            Some(KeySource::File(path)) => Some(read_private(path)?),
-            Some(KeySource::Fixed(_)) | None => None,
-        };
-        let client_port = config.tls.as_deref().map(TlsFiles::read).transpose()?;
-        Ok(Self { key, client_port, peer_port: config.peer_tls.as_deref().map(TlsFiles::read).transpose()? })
-    }
-}
-
-impl TlsFiles {
-    /// Reads the three files. They have the same names as in a TLS secret of Kubernetes.
-    fn read(directory: &Path) -> Result<Self, KeyError> {
+        let open =
+            |port, directory: Option<_>| directory.map(|path| Certificates::open(port, path)).transpose();
         Ok(Self {
-            chain: read_public(&directory.join("tls.crt"))?,
-            key: read_private(&directory.join("tls.key"))?,
-            authorities: read_public(&directory.join("ca.crt"))?,
+            key: read_key(config)?,
+            client_port: open(Port::for_clients(config), config.tls.as_deref())?,
+            peer_port: open(Port::Peers(config.name.to_string()), config.peer_tls.as_deref())?,
         })
     }
 
-    /// Makes the settings of a port from this certificate. Errors name `directory`.
-    fn settings(
-        &self,
-        directory: &Path,
-        make: impl FnOnce(Certificate) -> Result<PortSettings, TlsError>,
-    ) -> Result<PortSettings, KeyError> {
-        let settings = Certificate::from_pem(&self.chain, &self.key).and_then(make);
-        settings.map_err(|source| KeyError::Directory { directory: directory.to_owned(), source })
+    fn certificates(&self) -> impl Iterator<Item = &Certificates> {
+        self.client_port.iter().chain(&self.peer_port)
+    }
+}
+
+fn read_key(config: &ServerConfig) -> Result<Option<Zeroizing<String>>, KeyError> {
+    match &config.key {
+        Some(KeySource::File(path)) => read_private(path).map(Some),
+        Some(KeySource::Fixed(_)) | None => Ok(None),
     }
 }

@@ -3,6 +3,7 @@
 //! It handles no request and starts no task. What only the leader's requests need, such as the lease clock, is in `coordinator`.
 
 mod authorize;
+mod certificates;
 pub(crate) mod dns;
 pub(crate) mod keyring;
 pub(crate) mod member_progress;

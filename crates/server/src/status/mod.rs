@@ -15,12 +15,12 @@ use palisade_proto::raft::v1::relay_client::RelayClient;
 use palisade_proto::raft::v1::{LimitUse, NodeStatusRequest, NodeStatusResponse, Silence};
 use palisade_proto::v1::{self, node};
 use palisade_raft::{PeerNode, Role};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 
 use crate::coordinator::is_large;
 use crate::limits::principal_shares::Counted;
 use crate::monitoring::health::{
-    Member, Survey, WAITS_FOR_DISK, WAITS_FOR_ROOM, WITHOUT_QUORUM, limits, timing,
+    Addendum, Member, Survey, WAITS_FOR_DISK, WAITS_FOR_ROOM, WITHOUT_QUORUM, keys, limits, timing,
 };
 use crate::monitoring::vitals::Links;
 use crate::node_state::{NodeState, dns};
@@ -111,6 +111,18 @@ pub(crate) async fn own(state: &NodeState, router: &Router) -> NodeStatusRespons
     }
     let Links { reached, unreached, near, .. } = links;
     NodeStatusResponse { reached, unreached, near, ..report }
+}
+
+pub(crate) fn own_addendum(state: &NodeState) -> Addendum {
+    let (damage, faults) = (state.replica.log_damage(), state.keyring.faults());
+    Addendum {
+        disk_bytes_max: state.replica.disk_bytes_max(),
+        can_repair_log: damage.as_ref().is_some_and(|damage| damage.is_repairable),
+        log_damage: damage.map(|damage| damage.why).unwrap_or_default(),
+        log_repairs: state.replica.log_repairs(),
+        invalid_key: faults.key.unwrap_or_default(),
+        invalid_certificate: faults.certificates.join("; "),
+    }
 }
 
 fn names_of(state: &NodeState, nodes: &[u64]) -> Vec<String> {
@@ -239,6 +251,9 @@ pub(crate) async fn cluster(state: &NodeState, router: &Router, local: bool) -> 
     let mut problems = survey.problems();
     if !local {
         problems.extend(table_problems(state, survey.ttl_min()).await);
+        if let Some(key) = state.keyring.key().filter(|_| !state.config.insecure) {
+            problems.extend(replica.read(|table| keys::invalid_access_tokens(table, &key.key_ids())));
+        }
     }
     let (leader, term) = survey.leader_and_term(&router.leader());
     replica.read(|table| {
@@ -291,7 +306,7 @@ fn local_survey(state: &NodeState, router: &Router, members: &[(NodeId, PeerNode
     let last_quorum = *state.last_quorum.lock();
     Survey {
         own_name: node.name.clone(),
-        members: vec![Member { node, report, ..Member::default() }],
+        members: vec![Member { node, report, addendum: own_addendum(state), ..Member::default() }],
         voters: voters.count(),
         is_local: true,
         reaches_leader: router.reaches_leader(state),
@@ -310,7 +325,7 @@ async fn ask(state: &NodeState, (id, peer, votes): &(NodeId, PeerNode, bool)) ->
     let sent = state.host.clock.wall_micros();
     let response = tokio::time::timeout(peer_wait(state), of_peer(state, *id, &peer.peer_address)).await;
     let received = state.host.clock.wall_micros();
-    let mut report = response.ok().and_then(Result::ok).unwrap_or_default();
+    let (mut report, addendum) = response.ok().and_then(Result::ok).unwrap_or_default();
     let unreachable = || v1::Node { role: node::Role::Unreachable.into(), ..v1::Node::default() };
     // Take the addresses from this node's membership. A new learner doesn't know its own until it has received the membership.
     let node = v1::Node {
@@ -326,6 +341,7 @@ async fn ask(state: &NodeState, (id, peer, votes): &(NodeId, PeerNode, bool)) ->
         clock_offset_us: i128::from(report.wall_us) - i128::from(sent.midpoint(received)),
         clock_error_us: i128::from(sent.abs_diff(received) / 2),
         report,
+        addendum,
     }
 }
 
@@ -333,7 +349,7 @@ async fn ask(state: &NodeState, (id, peer, votes): &(NodeId, PeerNode, bool)) ->
 pub(crate) async fn report_of(state: &NodeState, node: NodeId) -> NodeStatusResponse {
     let address = state.member(node).peer_address;
     let report = tokio::time::timeout(peer_wait(state), of_peer(state, node, &address)).await;
-    report.ok().and_then(Result::ok).unwrap_or_default()
+    report.ok().and_then(Result::ok).unwrap_or_default().0
 }
 
 /// Requests the status of another node.
@@ -341,11 +357,12 @@ pub(crate) async fn of_peer(
     state: &NodeState,
     node: NodeId,
     address: &str,
-) -> Result<NodeStatusResponse, Status> {
+) -> Result<(NodeStatusResponse, Addendum), Status> {
     let ask_on = async |channel| {
         let mut request = Request::new(NodeStatusRequest {});
         state.replica.credentials().stamp(request.metadata_mut(), node);
-        RelayClient::new(channel).node_status(request).await.map(Response::into_inner)
+        let (metadata, report, _) = RelayClient::new(channel).node_status(request).await?.into_parts();
+        Ok((report, Addendum::of(&metadata)))
     };
     let net = state.replica.net_to(Some(&state.member(node).name));
     let new =

@@ -6,15 +6,15 @@
 //!
 //! Start reading at `EdgeStream::frame`, which handles one frame. `router.rs` knows the route, and explains its *generation*.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use palisade_core::access::Caller;
 use palisade_proto::raft::v1::{RelayFrame, relay_frame};
 use palisade_proto::v1::{self, ClientFrame, request::Op};
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use super::ClientQueue;
 use super::intake::Lane;
@@ -31,11 +31,13 @@ pub(crate) struct EdgeStream {
     pub(crate) queue: Arc<ClientQueue>,
     caller: Caller,
     pub(super) kind: StreamKind,
-    coordinator: Arc<Coordinator>,
+    pub(super) coordinator: Arc<Coordinator>,
     router: Arc<Router>,
     /// Requests without a response, as of the last frame.
     unanswered: AtomicUsize,
-    lane: Lane,
+    pub(super) lane: Lane,
+    /// A unary call's place among the calls in progress. Its frame can outlive the call.
+    pub(crate) permit: OnceLock<OwnedSemaphorePermit>,
     link: Mutex<LeaderLink>,
 }
 
@@ -67,6 +69,7 @@ impl EdgeStream {
             router,
             unanswered: AtomicUsize::new(0),
             lane: Lane::new(),
+            permit: OnceLock::new(),
             link: Mutex::new(LeaderLink { generation: 0, client_stream: None }),
         }
     }
@@ -103,7 +106,7 @@ impl EdgeStream {
 
     /// Handles a frame from the client. An error means that the client broke the limits of its stream, which ends with
     /// this status.
-    pub(crate) async fn frame(&self, mut frame: ClientFrame) -> Result<(), tonic::Status> {
+    pub(crate) async fn frame(self: &Arc<Self>, mut frame: ClientFrame) -> Result<(), tonic::Status> {
         let limits = &self.coordinator.state.config.api_limits;
         if frame.requests.len() > limits.frame_requests_max {
             let text = format!(
@@ -167,15 +170,15 @@ impl EdgeStream {
         Ok(())
     }
 
-    async fn pass_to_coordinator(&self, stream: Arc<ClientStream>, frame: ClientFrame) {
+    async fn pass_to_coordinator(self: &Arc<Self>, stream: Arc<ClientStream>, frame: ClientFrame) {
         match &self.router.intake {
-            Some(intake) => intake.send(&self.lane, stream, frame).await,
+            Some(intake) => intake.send(self.clone(), stream, frame).await,
             // On one thread, the queue would only cost throughput.
             None => self.coordinator.handle(&stream, frame, self.coordinator.state.host.clock.now()).await,
         }
     }
 
-    /// Waits until all frames have been handled. Dropping the stream earlier would discard them.
+    /// Waits until all frames have been handled.
     pub(crate) async fn flush(&self) {
         self.lane.flush().await;
     }
@@ -183,7 +186,7 @@ impl EdgeStream {
     /// Refuses the requests of a frame, but still handles its keepalive, so that a client never loses its lease because
     /// of a rate limit.
     pub(crate) async fn frame_refused(
-        &self,
+        self: &Arc<Self>,
         mut frame: ClientFrame,
         error: &v1::Error,
     ) -> Result<(), tonic::Status> {

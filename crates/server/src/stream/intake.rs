@@ -2,6 +2,9 @@
 //!
 //! A sender doesn't wait until its frame is handled, so all the small frames that a stream has ready share one wakeup and one
 //! batch of log entries. The stream's [`Lane`] limits their size, and keeps them in order if one has to wait for the log.
+//!
+//! A frame keeps its stream open until it is handled. So a request takes effect even if its sender disconnects at once, as it does
+//! without I/O threads.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -14,31 +17,24 @@ use tokio::sync::{Mutex, Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::coop::unconstrained;
 use tokio::task::yield_now;
 
-use crate::coordinator::{ClientStream, Coordinator};
+use super::EdgeStream;
+use crate::coordinator::ClientStream;
 
-/// Maximum number of frames that wait for the request thread. Further streams wait for room, and aren't read meanwhile.
-const FRAMES_MAX: usize = 1_024;
 /// Maximum size of one stream's unhandled frames in KiB, each rounded up. A larger frame waits until it is alone.
 const LANE_KIB: u32 = 64;
 /// After this many requests, the request thread turns to its other work.
 const REQUESTS_AT_ONCE: usize = 256;
 
-/// The unhandled frames of one stream. Dropping it discards them.
+/// The unhandled frames of one stream.
 pub(super) struct Lane {
     room: Arc<Semaphore>,
-    order: Arc<Order>,
-}
-
-#[derive(Default)]
-struct Order {
     /// Locked while a frame is being handled. Later frames get it in the order in which they asked.
     turn: Mutex<()>,
-    abandoned: Notify,
 }
 
 impl Lane {
     pub(super) fn new() -> Self {
-        Self { room: Arc::new(Semaphore::new(LANE_KIB as usize)), order: Arc::default() }
+        Self { room: Arc::new(Semaphore::new(LANE_KIB as usize)), turn: Mutex::default() }
     }
 
     /// Waits until the coordinator has handled all frames.
@@ -47,16 +43,10 @@ impl Lane {
     }
 }
 
-impl Drop for Lane {
-    fn drop(&mut self) {
-        self.order.abandoned.notify_one();
-    }
-}
-
 struct Arrival {
+    edge: Arc<EdgeStream>,
     stream: Arc<ClientStream>,
     frame: ClientFrame,
-    order: Arc<Order>,
     _room: OwnedSemaphorePermit,
 }
 
@@ -83,39 +73,37 @@ impl Signal {
 }
 
 pub(crate) struct Intake {
-    arrivals: mpsc::Sender<Arrival>,
+    /// Each frame belongs to an open stream or call. So their limits and `LANE_KIB` limit this queue.
+    arrivals: mpsc::UnboundedSender<Arrival>,
     signal: Arc<Signal>,
 }
 
 impl Intake {
     /// Returns the queue, and the task that must empty it on the request thread.
-    pub(crate) fn new(coordinator: Arc<Coordinator>) -> (Self, impl Future<Output = ()>) {
-        let (arrivals, receiver) = mpsc::channel(FRAMES_MAX);
+    pub(crate) fn new() -> (Self, impl Future<Output = ()>) {
+        let (arrivals, receiver) = mpsc::unbounded_channel();
         let signal = Arc::new(Signal::default());
-        (Self { arrivals, signal: signal.clone() }, take_frames(receiver, signal, coordinator))
+        (Self { arrivals, signal: signal.clone() }, take_frames(receiver, signal))
     }
 
-    pub(super) async fn send(&self, lane: &Lane, stream: Arc<ClientStream>, frame: ClientFrame) {
+    /// Never waits with a stream's first frame, because a caller that disconnects cancels the wait.
+    pub(super) async fn send(&self, edge: Arc<EdgeStream>, stream: Arc<ClientStream>, frame: ClientFrame) {
         let kib = (frame.encoded_len() / 1_024 + 1).min(LANE_KIB as usize) as u32;
-        let Ok(room) = lane.room.clone().acquire_many_owned(kib).await else { return };
+        let Ok(room) = unconstrained(edge.lane.room.clone().acquire_many_owned(kib)).await else { return };
         // This fails only when the node stops, which ends the stream.
-        let _ = self.arrivals.send(Arrival { stream, frame, order: lane.order.clone(), _room: room }).await;
+        let _ = self.arrivals.send(Arrival { edge, stream, frame, _room: room });
         self.signal.send();
     }
 }
 
-async fn take_frames(
-    mut arrivals: mpsc::Receiver<Arrival>,
-    signal: Arc<Signal>,
-    coordinator: Arc<Coordinator>,
-) {
+async fn take_frames(mut arrivals: mpsc::UnboundedReceiver<Arrival>, signal: Arc<Signal>) {
     loop {
         signal.arrived.notified().await;
         let mut requests = 0;
         while let Ok(arrival) = arrivals.try_recv() {
             requests += arrival.frame.requests.len().max(1);
             // A panic while handling one frame must not end the intake for all clients.
-            let mut handling = Box::pin(AssertUnwindSafe(arrival.handle(coordinator.clone())).catch_unwind());
+            let mut handling = Box::pin(AssertUnwindSafe(arrival.handle()).catch_unwind());
             // A frame can wait for room in the log, which must not delay the keepalives of other streams.
             // Without `unconstrained`, tokio could suspend a frame before it has asked for its turn.
             if unconstrained(handling.as_mut()).now_or_never().is_none() {
@@ -130,18 +118,12 @@ async fn take_frames(
 }
 
 impl Arrival {
-    async fn handle(self, coordinator: Arc<Coordinator>) {
-        let Self { stream, frame, order, _room } = self;
-        let _turn = order.turn.lock().await;
-        // The caller is gone, or the leader has changed and the client sends its requests again.
-        if stream.is_closed() {
-            return;
-        }
-        let received = coordinator.state.host.clock.now();
-        tokio::select! {
-            biased;
-            () = coordinator.handle(&stream, frame, received) => {}
-            () = order.abandoned.notified() => {}
+    async fn handle(self) {
+        let Self { edge, stream, frame, _room } = self;
+        let _turn = edge.lane.turn.lock().await;
+        // After a change of the leader, the client sends its requests again.
+        if !stream.is_closed() {
+            edge.coordinator.handle(&stream, frame, edge.coordinator.state.host.clock.now()).await;
         }
     }
 }

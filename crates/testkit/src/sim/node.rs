@@ -77,6 +77,8 @@ fn config(node: usize, scenario: Scenario) -> Result<ServerConfig, Box<dyn Error
     config.peer_advertise = Some(peer_address(node));
     config.insecure = true;
     config.timing = scenario.timing;
+    // Each run has nodes that behave as with I/O threads, and nodes that don't.
+    config.uses_intake = (scenario.seed + node as u64).is_multiple_of(2);
     if scenario.script == Some(Script::Lagging) {
         // The follower must catch up from the log instead of a snapshot.
         return Ok(config);

@@ -1,4 +1,4 @@
-//! Finds durable entries in the segments, and reads them.
+//! Finds durable entries in the segments.
 //!
 //! A segment is one file of the log. It consists of frames, which contain the entries. The index exists only in memory,
 //! and is rebuilt when the log is opened. It divides the log into *chunks*: consecutive frames of one segment, about 64
@@ -9,19 +9,16 @@
 //! begin after each truncation. Thus a chunk never contains two entries with the same log index.
 
 use std::collections::VecDeque;
-use std::io;
 use std::ops::Range;
+use std::path::Path;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use parking_lot::Mutex;
-
 use super::CHUNK_BYTES;
-use super::frame::{self, HEAD};
-use super::item::Item;
+use super::damaged_files::DamagedFiles;
+use super::frame::FrameId;
 use super::segment_file::SegmentFile;
-use crate::engine::threaded::Reader;
-use crate::engine::{Record, TAIL_BYTES};
+use crate::engine::{Damage, TAIL_BYTES};
+use crate::log_sizes::LogSizes;
 
 /// A change of the log. The writer applies it to the index after the change is durable.
 pub(super) enum Change {
@@ -43,26 +40,35 @@ pub(super) enum Change {
 
 /// Consecutive entries in one segment, which are read together.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Chunk {
+pub(super) struct Chunk {
     /// The index of the first entry.
     first: u64,
     /// The number of the first frame.
-    frame: u64,
+    pub(super) frame: u64,
     /// The number of the segment.
     segment: u64,
     /// The position of the frames in the file.
-    bytes: Range<u64>,
+    pub(super) bytes: Range<u64>,
+}
+
+#[derive(Clone)]
+pub(super) struct Segment {
+    pub(super) sequence: u64,
+    pub(super) file: Arc<SegmentFile>,
+    /// The last durable frame.
+    pub(super) last_frame: FrameId,
 }
 
 #[derive(Default)]
 pub(super) struct Index {
-    /// The numbers and the files of the segments, oldest first.
-    segments: VecDeque<(u64, Arc<SegmentFile>)>,
+    /// The oldest comes first.
+    segments: VecDeque<Segment>,
     chunks: VecDeque<Chunk>,
     /// The index after the last entry.
     end: u64,
     /// Whether the next entries begin a new chunk.
     begin_chunk: bool,
+    pub(super) damaged: DamagedFiles,
 }
 
 impl Index {
@@ -87,7 +93,7 @@ impl Index {
             }
             Change::Begin(sequence, file) => {
                 self.begin_chunk = true;
-                self.segments.push_back((sequence, file));
+                self.segments.push_back(Segment { sequence, file, last_frame: FrameId::default() });
             }
         }
     }
@@ -104,7 +110,7 @@ impl Index {
         match self.chunks.back_mut().filter(|chunk| follows && fits(chunk)) {
             Some(chunk) => chunk.bytes.end = bytes.end,
             None => {
-                let segment = self.segments.back().map_or(0, |(sequence, _)| *sequence);
+                let segment = self.segments.back().map_or(0, |segment| segment.sequence);
                 self.chunks.push_back(Chunk { first: indexes.start, frame, segment, bytes });
             }
         }
@@ -113,20 +119,52 @@ impl Index {
     /// Returns the number of the oldest segment that is still needed: that of the first chunk, or the newest segment if
     /// there are no chunks. `None` if there is no segment yet.
     pub(super) fn oldest(&self) -> Option<u64> {
-        let newest = self.segments.back().map(|(sequence, _)| *sequence);
+        let newest = self.segments.back().map(|segment| segment.sequence);
         self.chunks.front().map(|chunk| chunk.segment).or(newest)
+    }
+
+    /// Records the last durable frame of the newest segment.
+    pub(super) fn set_last_frame(&mut self, frame: FrameId) {
+        if let Some(newest) = self.segments.back_mut() {
+            newest.last_frame = frame;
+        }
+    }
+
+    /// Returns the segment in a file, or `None` if the file is a spare.
+    pub(super) fn segment_at(&self, path: &Path) -> Option<Segment> {
+        self.segments.iter().find(|segment| segment.file.path == path).cloned()
+    }
+
+    pub(super) fn damage(&self) -> Option<Damage> {
+        let why = self.damaged.describe()?;
+        // No purge frees the newest segment.
+        let mut older = self.segments.iter().rev().skip(1);
+        let damaged = older.find(|segment| self.damaged.contains(&segment.file.path));
+        let purge_before = damaged.map(|damaged| {
+            let next = self.chunks.iter().find(|chunk| chunk.segment > damaged.sequence);
+            next.map_or(self.end, |next| next.first)
+        });
+        Some(Damage { why, is_repairable: true, purge_before })
+    }
+
+    pub(super) fn sizes(&self) -> LogSizes {
+        let mut sizes = LogSizes::default();
+        for chunk in &self.chunks {
+            sizes.append(chunk.first..self.end, chunk.bytes.end - chunk.bytes.start);
+        }
+        sizes
     }
 
     /// Returns the files that a restart needs.
     pub(super) fn files(&self) -> Vec<Arc<SegmentFile>> {
-        self.segments.iter().map(|(_, file)| file.clone()).collect()
+        self.segments.iter().map(|segment| segment.file.clone()).collect()
     }
 
     /// Removes and returns the files that are no longer needed.
     pub(super) fn release(&mut self) -> Vec<Arc<SegmentFile>> {
         let Some(oldest) = self.oldest() else { return Vec::new() };
-        let count = self.segments.iter().take_while(|(sequence, _)| *sequence < oldest).count();
-        self.segments.drain(..count).map(|(_, file)| file).collect()
+        let count = self.segments.iter().take_while(|segment| segment.sequence < oldest).count();
+        self.segments.drain(..count).map(|segment| segment.file).collect()
     }
 
     /// Returns the log index where the newest [`TAIL_BYTES`] of the log begin, or a slightly lower one.
@@ -140,81 +178,11 @@ impl Index {
     }
 
     /// Returns the chunk that contains the entry `index`, the log indexes of the chunk's entries, and its file.
-    fn find(&self, index: u64) -> Option<(Chunk, Range<u64>, Arc<SegmentFile>)> {
+    pub(super) fn find(&self, index: u64) -> Option<(Chunk, Range<u64>, Arc<SegmentFile>)> {
         let next = self.chunks.partition_point(|chunk| chunk.first <= index);
         let chunk = self.chunks.get(next.checked_sub(1)?)?;
         let end = self.chunks.get(next).map_or(self.end, |next| next.first);
-        let (_, file) = self.segments.iter().find(|(sequence, _)| *sequence == chunk.segment)?;
-        (index < end).then(|| (chunk.clone(), chunk.first..end, file.clone()))
+        let segment = self.segments.iter().find(|segment| segment.sequence == chunk.segment)?;
+        (index < end).then(|| (chunk.clone(), chunk.first..end, segment.file.clone()))
     }
-}
-
-/// Reads entries with the help of the index.
-pub(super) struct EntryReader(pub(super) Arc<Mutex<Index>>);
-
-impl Reader for EntryReader {
-    fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Record>> {
-        let mut records = Vec::new();
-        let mut bytes = 0;
-        let mut next = range.start;
-        while next < range.end {
-            let Some((chunk, indexes, file)) = self.0.lock().find(next) else { break };
-            let wanted = next..range.end.min(indexes.end);
-            let read = match read_chunk(&chunk, wanted.clone(), &file) {
-                Ok(read) => read,
-                // The index isn't locked during the read. If it no longer has this chunk, the entries may have been
-                // purged and their file reused meanwhile. So the error doesn't mean that the file is damaged.
-                Err(_) if self.0.lock().find(next).is_none_or(|(found, _, _)| found != chunk) => break,
-                Err(why) => {
-                    let at = format!("{}, at byte {}: {why}", file.path.display(), chunk.bytes.start);
-                    return Err(io::Error::new(io::ErrorKind::InvalidData, at));
-                }
-            };
-            for record in read {
-                bytes += record.stored_bytes();
-                if bytes > bytes_max && !records.is_empty() {
-                    return Ok(records);
-                }
-                records.push(record);
-            }
-            next = wanted.end;
-        }
-        if records.is_empty() {
-            let why = format!("entry {} is not in the log", range.start);
-            return Err(io::Error::new(io::ErrorKind::NotFound, why));
-        }
-        Ok(records)
-    }
-}
-
-/// Reads the entries `wanted` from a chunk. The chunk must contain all of them.
-fn read_chunk(chunk: &Chunk, wanted: Range<u64>, file: &SegmentFile) -> Result<Vec<Record>, String> {
-    let bytes = usize::try_from(chunk.bytes.end - chunk.bytes.start).map_err(|why| why.to_string())?;
-    let mut buffer = vec![0; bytes];
-    file.handle.read_at(&mut buffer, chunk.bytes.start).map_err(|why| why.to_string())?;
-    let buffer = Bytes::from(buffer);
-    let mut records = Vec::with_capacity((wanted.end - wanted.start).min(4_096) as usize);
-    let (mut at, mut number) = (0, chunk.frame);
-    while at < buffer.len() {
-        let frame = frame::parse(&buffer[at..])?;
-        if frame.id.number != number {
-            return Err(format!("found frame {} instead of frame {number}", frame.id.number));
-        }
-        let mut items = buffer.slice(at + HEAD..at + HEAD + frame.items_bytes);
-        while !items.is_empty() {
-            let Item::Entries(run) = Item::get(&mut items).map_err(|why| why.to_string())? else { continue };
-            for entry in run.records() {
-                let (index, record) = entry.map_err(|why| why.to_string())?;
-                if wanted.contains(&index) {
-                    records.push(record);
-                }
-            }
-        }
-        at += frame.bytes();
-        number += 1;
-    }
-    if records.len() as u64 != wanted.end - wanted.start {
-        return Err(format!("some of the entries {} to {} are missing", wanted.start, wanted.end - 1));
-    }
-    Ok(records)
 }

@@ -9,16 +9,20 @@
 //! - A segment begins with a copy of everything except the entries, such as the vote (`state`). So an older segment
 //!   isn't needed after its entries are purged, and `supply` reuses its file.
 //! - `recover` reads and checks the whole log when it is opened.
-//! - `index` finds entries for reading.
+//! - `index` finds entries, and `reader` reads them.
+//! - `scrub` looks for damage while the log is open. A damaged file is deleted instead of reused (`damaged_files`).
 //!
 //! The engine relies on two properties of the disk: it writes a sector completely or not at all, and data is durable
 //! after a successful fsync.
 
 mod aligned_buffer;
+mod damaged_files;
 mod frame;
 mod index;
 mod item;
+mod reader;
 mod recover;
+mod scrub;
 mod segment_file;
 mod state;
 mod supply;
@@ -32,7 +36,7 @@ use palisade_host::{SharedDisk, SystemDisk};
 use parking_lot::Mutex;
 
 use self::aligned_buffer::AlignedBuffer;
-use self::index::EntryReader;
+use self::reader::EntryReader;
 use self::supply::Supply;
 use self::writer::Writer;
 use super::flushed::Flushed;
@@ -41,6 +45,7 @@ use super::threaded::{self, Opened, Reader as _};
 use super::{Engine, Record, Recovered, TAIL_BYTES};
 use crate::error::OpenError;
 use crate::flush_meter::FlushMeter;
+use crate::test_setting::test_setting;
 
 pub(super) use self::segment_file::has_segment_files;
 
@@ -65,8 +70,7 @@ const CHUNK_BYTES: u64 = 64 << 10;
 /// Opens the log in `dir`, and creates it if necessary.
 pub(super) fn open_segments(dir: &Path) -> Result<Arc<dyn Engine>, OpenError> {
     // Tests of real processes use small files, so that a short run reuses them.
-    let for_tests = std::env::var("PALISADE_TEST_SEGMENT_BYTES").ok().filter(|_| cfg!(debug_assertions));
-    open_sized(dir, for_tests.and_then(|bytes| bytes.parse().ok()).unwrap_or(SEGMENT_BYTES))
+    open_sized(dir, test_setting("PALISADE_TEST_SEGMENT_BYTES").unwrap_or(SEGMENT_BYTES))
 }
 
 fn open_sized(dir: &Path, segment_bytes: u64) -> Result<Arc<dyn Engine>, OpenError> {
@@ -108,7 +112,7 @@ pub fn open_segments_on(
         None => (supply.take().map_err(failed)?, 1, (Vec::new(), 0)),
     };
     let index = Arc::new(Mutex::new(recovery.index));
-    let reader = EntryReader(index.clone());
+    let reader = EntryReader { index: index.clone(), disk: disk.clone(), dir: dir.to_owned() };
     let recovered = recovered(&recovery.state, &reader).map_err(|why| OpenError::damaged(dir, why))?;
     let flushes = Arc::new(FlushMeter::default());
     let room = Room::new(disk.clone(), flushes.clone());
@@ -148,7 +152,7 @@ fn recovered(state: &state::State, reader: &EntryReader) -> io::Result<Recovered
     let log = state.log.clone();
     let mut tail = Vec::new();
     if !log.is_empty() {
-        let from = reader.0.lock().tail_start().unwrap_or(log.start).max(log.start);
+        let from = reader.index.lock().tail_start().unwrap_or(log.start).max(log.start);
         tail = reader.read(from..log.end, usize::MAX)?;
         // The index knows only where chunks begin, so `tail` can be larger than `TAIL_BYTES`. Drop its oldest entries
         // until it fits, but keep at least one.
@@ -167,6 +171,7 @@ fn recovered(state: &state::State, reader: &EntryReader) -> io::Result<Recovered
         committed: state.committed,
         log: (!log.is_empty()).then(|| (log.start, log.end - 1)),
         tail,
+        sizes: reader.index.lock().sizes(),
     })
 }
 

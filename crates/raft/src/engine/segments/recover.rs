@@ -184,6 +184,7 @@ impl Recovery {
             self.last = frame.id;
             at += frame.bytes();
         };
+        self.index.set_last_frame(self.last);
         self.newest =
             Some(NewestSegment { sequence: head.sequence, file: file.clone(), end: at, end_reason: why });
         Ok(())

@@ -78,7 +78,7 @@ pub(super) enum HeadStatus {
 }
 
 impl SegmentFile {
-    fn open(disk: &dyn Disk, path: PathBuf) -> io::Result<Self> {
+    pub(super) fn open(disk: &dyn Disk, path: PathBuf) -> io::Result<Self> {
         let handle = disk.open_direct(&path)?;
         Ok(Self { path, bytes: handle.size()?, handle })
     }
@@ -169,6 +169,12 @@ fn names(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<String>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         listed => listed,
     }
+}
+
+/// Returns the complete file with the lowest number in its name that is at least `from`.
+pub(super) fn first_from(disk: &dyn Disk, dir: &Path, from: u64) -> Option<(u64, PathBuf)> {
+    let numbered = |name: String| Some((name.strip_prefix(NAME_PREFIX)?.parse().ok()?, dir.join(name)));
+    names(disk, dir).ok()?.into_iter().filter_map(numbered).filter(|(number, _)| *number >= from).min()
 }
 
 /// Opens all segment files. Returns them sorted by the number in their names, and the number for the next file. Deletes

@@ -24,6 +24,8 @@ enum Job {
     /// Creates a file with this number in its name.
     Create(u64),
     Remove(PathBuf),
+    /// Makes the removals durable.
+    SyncDirectory,
 }
 
 /// Does the jobs.
@@ -44,6 +46,11 @@ impl Worker {
             Job::Remove(path) => {
                 if let Err(error) = self.disk.remove(&path) {
                     tracing::warn!(path = %path.display(), %error, "could not remove an unused segment");
+                }
+            }
+            Job::SyncDirectory => {
+                if let Err(error) = self.disk.sync_dir(&self.dir) {
+                    tracing::warn!(%error, "could not sync the directory of the log");
                 }
             }
         }
@@ -112,9 +119,18 @@ impl Supply {
         }
     }
 
-    /// Collects the file that the thread has finished, if any. Starts creating one in the background if no file is
-    /// free.
-    pub(super) fn prepare(&mut self) {
+    /// Deletes a free file instead of reusing it.
+    pub(super) fn discard(&mut self, path: &Path) {
+        self.collect();
+        if let Some(at) = self.free.iter().position(|file| file.path == path) {
+            self.free.remove(at);
+            self.send(Job::Remove(path.to_owned()));
+        }
+        self.send(Job::SyncDirectory);
+    }
+
+    /// Collects the file that the thread has finished, if any.
+    fn collect(&mut self) {
         if self.creating
             && let Ok(result) = self.created.try_recv()
         {
@@ -132,6 +148,11 @@ impl Supply {
                 }
             }
         }
+    }
+
+    /// Starts creating a file in the background if none is free.
+    pub(super) fn prepare(&mut self) {
+        self.collect();
         if self.free.is_empty()
             && !self.creating
             && self.failed_at.is_none_or(|at| at.elapsed() >= RETRY_INTERVAL)

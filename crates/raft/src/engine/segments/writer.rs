@@ -95,6 +95,11 @@ impl Store for Writer {
                 self.put(&Item::Identity(identity))
             }
             Write::Nothing => {
+                // The recovery stops at damage in the newest segment, and would never see a purge after it.
+                if self.index.lock().damaged.contains(&self.file.path) {
+                    self.commit()?;
+                    self.begin_segment()?;
+                }
                 self.must_write = true;
                 Ok(())
             }
@@ -249,13 +254,17 @@ impl Writer {
     /// Applies `changes` to the index, so that readers find the new entries, and frees the files that are no longer
     /// needed. The buffer must be durable.
     fn update_index(&mut self) {
-        let freed = {
-            let mut index = self.index.lock();
-            self.changes.drain(..).for_each(|change| index.apply(change));
-            index.release()
-        };
+        let mut index = self.index.lock();
+        self.changes.drain(..).for_each(|change| index.apply(change));
         self.sealed_changes = 0;
-        freed.into_iter().for_each(|file| self.supply.put_back(file));
+        index.set_last_frame(self.last);
+        index.release().into_iter().for_each(|file| self.supply.put_back(file));
+        for path in index.damaged.paths() {
+            if index.segment_at(&path).is_none() {
+                self.supply.discard(&path);
+                index.damaged.note_repair(&path);
+            }
+        }
     }
 
     /// Continues in a new segment. Everything must be durable, and there must be no current frame.

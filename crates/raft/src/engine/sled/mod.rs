@@ -22,15 +22,16 @@ mod store;
 use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use palisade_host::SystemDisk;
+use palisade_host::{Disk, DiskFile, SystemDisk};
+use parking_lot::Mutex;
 
 use self::store::SledStore;
 use super::room::Room;
 use super::threaded::{self, Opened, Reader};
-use super::{Engine, Record};
+use super::{Damage, Engine, Record};
 use crate::codec::log::decode_row;
 use crate::error::OpenError;
 use crate::flush_meter::FlushMeter;
@@ -64,7 +65,7 @@ pub(super) fn open_sled(dir: &Path) -> Result<Arc<dyn Engine>, OpenError> {
     let flushes = Arc::new(FlushMeter::default());
     let room = Room::new(Arc::new(SystemDisk), flushes.clone());
     let opened = Opened {
-        reader: RowReader(found.tree.clone()),
+        reader: RowReader { tree: found.tree.clone(), path: dir.join("db"), damage: Mutex::default() },
         path: dir.join("db"),
         identity: found.identity.take(),
         recovered: std::mem::take(&mut found.recovered),
@@ -75,11 +76,51 @@ pub(super) fn open_sled(dir: &Path) -> Result<Arc<dyn Engine>, OpenError> {
     threaded::start(Arc::new(SystemDisk), dir, opened)
 }
 
-struct RowReader(sled::Tree);
+struct RowReader {
+    tree: sled::Tree,
+    path: PathBuf,
+    damage: Mutex<Option<String>>,
+}
 
 impl Reader for RowReader {
+    /// sled writes a row several times as its pages grow and split, and frees the old copies late.
+    const SPACE_FACTOR: u64 = 4;
+
     fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Record>> {
-        read(&self.0, range, bytes_max)
+        read(&self.tree, range, bytes_max)
+    }
+
+    /// Only sled knows the layout of its file. So this finds unreadable sectors, but no wrong bytes, and can't repair anything.
+    fn scrub(&self, position: u64) -> Option<u64> {
+        let file = SystemDisk.open(&self.path).ok()?;
+        read_segment(&*file, position).unwrap_or_else(|error| {
+            let why = format!("{}, after byte {position}: {error}", self.path.display());
+            if self.damage.lock().replace(why.clone()).is_none() {
+                tracing::error!(
+                    why,
+                    "the log is damaged, and sled can't repair it; `palisade doctor` says what to do"
+                );
+            }
+            None
+        })
+    }
+
+    fn damage(&self) -> Option<Damage> {
+        Some(Damage { why: self.damage.lock().clone()?, is_repairable: false, purge_before: None })
+    }
+
+    fn repairs(&self) -> u64 {
+        0
+    }
+}
+
+/// Reads one of sled's segments from the disk, and returns the position of the next one.
+fn read_segment(file: &dyn DiskFile, position: u64) -> io::Result<Option<u64>> {
+    file.drop_cache();
+    match file.read_at(&mut vec![0; SEGMENT_BYTES], position) {
+        Ok(()) => Ok(Some(position + SEGMENT_BYTES as u64)),
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
+        Err(error) => Err(error),
     }
 }
 

@@ -19,6 +19,7 @@ use crate::codec::unseal;
 use crate::engine::flushed::Flushed;
 use crate::engine::{Identity, LogPoint, Record, Recovered, TAIL_BYTES};
 use crate::error::OpenError;
+use crate::log_sizes::LogSizes;
 
 /// How long to wait if sled's file is locked.
 const LOCK_WAIT: Duration = Duration::from_secs(2);
@@ -132,7 +133,7 @@ fn recover(dir: &Path, tree: &sled::Tree) -> Result<Contents, OpenError> {
     let committed = read_metadata(dir, tree, COMMITTED, "the last committed entry")?;
     let identity = read_metadata(dir, tree, IDENTITY, "the identity")?;
     let mut rows = VecDeque::new();
-    let mut tail = Tail::default();
+    let (mut tail, mut sizes) = (Tail::default(), LogSizes::default());
     // The index at which the next row must begin. `None` accepts any index.
     let mut next = purged.map(|point: LogPoint| point.index + 1);
     for row in tree.range([ROW_PREFIX]..[ROW_PREFIX + 1]) {
@@ -161,10 +162,11 @@ fn recover(dir: &Path, tree: &sled::Tree) -> Result<Contents, OpenError> {
             _ => {}
         }
         next = Some(end);
+        sizes.append(first..end, row.len() as u64);
         rows.push_back((first, count));
         tail.push(first, records, purged.map_or(0, |point| point.index + 1));
     }
-    let recovered = Recovered { vote, purged, committed, log: tail.log(), tail: tail.records.into() };
+    let recovered = Recovered { vote, purged, committed, log: tail.log(), tail: tail.records.into(), sizes };
     Ok((recovered, rows, identity))
 }
 

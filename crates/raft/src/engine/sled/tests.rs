@@ -150,3 +150,17 @@ fn with_tree(dir: &TempDir, change: impl FnOnce(&sled::Tree)) {
     change(&db.open_tree("raft").expect("the log opens"));
     db.flush().expect("sled flushes");
 }
+
+#[test]
+fn a_scrub_reads_the_whole_file_and_reports_errors() {
+    let dir = TempDir::new().expect("a temporary directory");
+    let engine = open_sled(dir.path()).expect("the log opens");
+    append(&*engine, 1, vec![record(1, 60_000); 150]).expect("the entries are durable");
+    let positions: Vec<_> = std::iter::successors(Some(0), |position| engine.scrub(*position)).collect();
+    let bytes = fs::metadata(dir.path().join("db")).expect("the file exists").len();
+    assert_eq!(positions.len() as u64, bytes / SEGMENT_BYTES as u64 + 1);
+    assert_eq!(engine.damage(), None);
+    // No disk can read at this position.
+    assert_eq!(engine.scrub(u64::MAX), None);
+    assert!(engine.damage().is_some_and(|damage| !damage.is_repairable));
+}

@@ -32,6 +32,7 @@ use self::origin::Origins;
 use self::unread_body::BodyWatch;
 use crate::config::ServerConfig;
 use crate::error;
+use crate::limits::drain;
 use crate::limits::principal_shares::{Counted, Permit, Share};
 use crate::node_state::{Authenticated, NodeState};
 
@@ -181,7 +182,7 @@ fn trust(
         tokio::select! {
             biased;
             _ = state.revoked(&authenticated) => connection.distrust(),
-            () = state.drain.turn() => connection.close(),
+            () = state.drain.turn() => drain::end(&connection).await,
         }
     }));
 }

@@ -2,7 +2,7 @@
 
 use palisade_proto::v1::Problem;
 
-use super::machines::{disk_space, snapshot_failed};
+use super::machines::{disk_space, log_damaged, snapshot_failed};
 use super::{Code, Member, Survey};
 
 /// Earlier releases don't report how much free disk space their log needs. This is the value of their default engine.
@@ -38,7 +38,10 @@ impl Survey {
     fn runs_out_of_room(&self, voter: &Member) -> Option<Problem> {
         let needed = voter.report.disk_free_bytes_min.unwrap_or(UNREPORTED_FREE_BYTES_MIN);
         let is_full = voter.report.disk_free_bytes.is_some_and(|free| free < needed);
-        let problem = disk_space(voter).filter(|_| is_full).or_else(|| snapshot_failed(voter));
+        let problem = disk_space(voter)
+            .filter(|_| is_full)
+            .or_else(|| snapshot_failed(voter))
+            .or_else(|| log_damaged(voter));
         let mut problem = problem.filter(|_| self.voters > 1)?;
         problem.text.push_str(" If a voter fails, the cluster may stop.");
         Some(problem)

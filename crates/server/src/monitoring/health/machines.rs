@@ -2,9 +2,10 @@
 
 use palisade_proto::v1::Problem;
 
+use super::keys::{invalid_certificate, invalid_key};
 use super::{Code, Member, Survey, join_names};
 
-/// Less free disk space is reported. This leaves room for the log to grow, and for the next snapshot of a large table.
+/// Less free disk space is reported, even if the node needs less.
 const DISK_FREE_MIN_BYTES: u64 = 1 << 30;
 /// A lower limit of open files is reported, such as the common defaults of 1,024 and 4,096. A limit of 8,192 is enough for
 /// about 7,000 client connections.
@@ -21,9 +22,12 @@ impl Survey {
                 self.slow_disk(member),
                 disk_full(member).or_else(|| disk_space(member)),
                 snapshot_failed(member),
+                log_damaged(member).or_else(|| log_repaired(member)),
                 log_restarted(member),
                 open_files(member),
                 certificate_expires(member),
+                invalid_certificate(member),
+                invalid_key(member),
                 self.clock_offset(member),
             ]
         };
@@ -62,11 +66,13 @@ impl Survey {
 }
 
 pub(super) fn disk_space(member: &Member) -> Option<Problem> {
-    let free = member.report.disk_free_bytes.filter(|free| *free < DISK_FREE_MIN_BYTES)?;
+    let needed = member.addendum.disk_bytes_max.max(DISK_FREE_MIN_BYTES);
+    let free = member.report.disk_free_bytes.filter(|free| *free < needed)?;
     let text = format!(
-        "{}: only {} MiB of its disk are free, and the node stores nothing when it is full.",
+        "{}: only {} MiB of its disk are free. Keep {} MiB free for its log and snapshots, because it stores nothing when the disk is full.",
         member.node.name,
-        free >> 20
+        free >> 20,
+        needed.div_ceil(1 << 20)
     );
     Some(Code::DiskSpace.of_member(member, text, MAKE_ROOM))
 }
@@ -94,6 +100,29 @@ fn certificate_expires(member: &Member) -> Option<Problem> {
     (!problem.is_empty()).then(|| {
         let fix = "Replace the file. The node loads it without a restart.";
         Code::CertificateExpires.of_member(member, format!("{}: {problem}.", member.node.name), fix)
+    })
+}
+
+pub(super) fn log_damaged(member: &Member) -> Option<Problem> {
+    let damage = &member.addendum.log_damage;
+    let fix = if member.addendum.can_repair_log {
+        "Don't restart the node: it repairs its log automatically, if the cluster has a leader and the disk has room."
+    } else {
+        "Take a backup. Then, while all other voters are ready, restart the node with an empty data directory."
+    };
+    (!damage.is_empty()).then(|| {
+        let text =
+            format!("{}: its log is damaged, so it wouldn't start again ({damage}).", member.node.name);
+        Code::LogDamaged.of_member(member, text, fix)
+    })
+}
+
+fn log_repaired(member: &Member) -> Option<Problem> {
+    let repairs = member.addendum.log_repairs;
+    let files = if repairs == 1 { "a damaged file".to_owned() } else { format!("{repairs} damaged files") };
+    (repairs > 0).then(|| {
+        let text = format!("{}: it has repaired {files} of its log, and nothing was lost.", member.node.name);
+        Code::LogRepaired.of_member(member, text, "Check its disk, which may be failing.")
     })
 }
 

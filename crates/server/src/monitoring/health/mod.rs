@@ -4,8 +4,10 @@
 //! is a pure function of it. `palisade status`, `palisade doctor` and the metric `palisade_problems` all use
 //! [`Survey::problems`]. `docs/operate/doctor.md` has a row for each [`Code`].
 
+mod addendum;
 mod dns;
 mod elections;
+pub(crate) mod keys;
 mod leader;
 pub(crate) mod limits;
 mod links;
@@ -23,6 +25,7 @@ use palisade_proto::v1::node::Role;
 use palisade_proto::v1::problem::{Severity, Topic};
 use palisade_proto::v1::{self, Problem};
 
+pub(crate) use self::addendum::Addendum;
 pub(crate) use self::links::LISTEN_BEYOND_LOOPBACK;
 use crate::config::timing::Timing;
 use crate::monitoring::vitals::Obstacle;
@@ -70,11 +73,16 @@ codes! {
     DiskSpace: "disk_space", Storage, Failure;
     DiskFull: "disk_full", Storage, Failure;
     SnapshotFailed: "snapshot_failed", Storage, Failure;
+    LogDamaged: "log_damaged", Storage, Failure;
+    LogRepaired: "log_repaired", Storage, Warning;
     LogRestarted: "log_restarted", Storage, Warning;
     OpenFiles: "open_files", OpenFiles, Failure;
     ClockOffset: "clock_offset", Clocks, Failure;
     KeysDiffer: "keys_differ", Security, Warning;
     CertificateExpires: "certificate_expires", Security, Failure;
+    InvalidCertificate: "invalid_certificate", Security, Warning;
+    InvalidKey: "invalid_key", Security, Warning;
+    InvalidAccessTokens: "invalid_access_tokens", Security, Warning;
     Insecure: "insecure", Security, Warning;
     LimitNear: "limit_near", Limits, Warning;
     LimitReached: "limit_reached", Limits, Failure;
@@ -132,6 +140,7 @@ pub(crate) struct Survey {
 pub(crate) struct Member {
     pub(crate) node: v1::Node,
     pub(crate) report: NodeStatusResponse,
+    pub(crate) addendum: Addendum,
     /// How far the member's wall clock is ahead of this node's, in microseconds. It is negative if that clock is behind.
     pub(crate) clock_offset_us: i128,
     /// The offset can be wrong by this much, which is half of the time that the call took.

@@ -224,6 +224,25 @@ fn voter_whose_log_will_run_out_of_room_degrades_the_cluster() {
 }
 
 #[test]
+fn a_large_table_needs_more_than_the_usual_free_space() {
+    let mut survey = cluster(3, 0);
+    survey.members[1].report.disk_free_bytes = Some(2 << 30);
+    expect(&survey, State::Healthy, &[]);
+    survey.members[1].addendum.disk_bytes_max = 3 << 30;
+    expect(&survey, State::Healthy, &["disk_space n2"]);
+    assert!(survey.problems()[0].text.contains("Keep 3072 MiB free"));
+}
+
+#[test]
+fn a_damaged_log_degrades_the_cluster_until_it_is_repaired() {
+    let mut survey = cluster(3, 0);
+    survey.members[1].addendum.log_damage = "a checksum is wrong".to_owned();
+    expect(&survey, State::Degraded, &["log_damaged n2"]);
+    survey.members[1].addendum = Addendum { log_repairs: 1, ..Addendum::default() };
+    expect(&survey, State::Healthy, &["log_repaired n2"]);
+}
+
+#[test]
 fn the_engine_decides_how_much_room_a_voter_needs() {
     for (needed_mib, state) in [(8, State::Healthy), (16, State::Degraded)] {
         let mut survey = cluster(3, 0);

@@ -9,7 +9,7 @@ mod jobs;
 mod labeled;
 mod observations;
 
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use palisade_core::ids::WallTime;
@@ -163,6 +163,8 @@ metrics! {
         => snapshots_installed: Counter;
     "palisade_log_restarts_total", "In-process node restarts after a panic in the Raft log"
         => log_restarts: Counter;
+    "palisade_log_repairs_total", "Damaged Raft log files that this node has repaired"
+        => log_repairs: Counter;
     "palisade_log_fsync_seconds", "Raft log fsync latency over the last 1024 fsyncs"
         => log_fsync: Labeled<SecondsGauge> = Labeled::new("quantile", ["0.5", "0.99"]);
     "palisade_proposals_failed_total", "Proposals from this node that failed to commit or whose outcome is unknown"
@@ -242,6 +244,7 @@ impl Metrics {
     ) -> String {
         let (status, flush) = (replica.status(), replica.flush_times());
         self.pending_bytes.set(replica.pending_bytes() as u64);
+        self.log_repairs.inner().fetch_max(replica.log_repairs(), Ordering::Relaxed);
         self.is_leader.set(replica.leads_majority().into());
         self.term.set(status.term.0);
         self.committed.set(status.committed.0);

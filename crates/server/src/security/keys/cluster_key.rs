@@ -106,6 +106,12 @@ impl ClusterKey {
         self.other.as_ref().filter(|other| other.number < self.issuing.number)
     }
 
+    /// Returns whether this file is from before a rotation that `current` has completed.
+    pub(crate) fn is_retired_by(&self, current: &Self) -> bool {
+        let is_older = |secret: &Secret| current.secrets().all(|newer| secret.number < newer.number);
+        self.created == current.created && self.secrets().all(is_older)
+    }
+
     pub fn next_step(&self) -> RotationStep {
         match (&self.other, self.replaced()) {
             (None, _) => RotationStep::Add,

@@ -26,6 +26,10 @@ pub enum KeyError {
          cluster never had one, run: palisade key new --cluster-id {node} FILE"
     )]
     OtherCluster { key: ClusterId, node: ClusterId },
+    #[error(
+        "the file is from before a completed key rotation, and would lock out all clients; copy the current one from another node"
+    )]
+    Retired,
     #[error("{directory}: {source}")]
     Directory { directory: PathBuf, source: TlsError },
     #[error("could not issue a certificate: {0}")]

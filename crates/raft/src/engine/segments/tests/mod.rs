@@ -5,6 +5,7 @@
 
 mod damage;
 mod power;
+mod repair;
 mod reuse;
 
 use std::collections::BTreeMap;

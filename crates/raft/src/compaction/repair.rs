@@ -1,0 +1,62 @@
+//! Finds damage in the log while the node can still repair it from memory. At the next restart, it would be too late.
+//!
+//! A repair has three steps:
+//!
+//! 1. The engine continues in a new file, which begins with a copy of the vote and the identity.
+//! 2. Once all entries up to the end of the damaged file are applied, a snapshot saves them.
+//! 3. These entries are purged, and the engine deletes the file.
+//!
+//! A node that crashes before the last step refuses to start, as it would without a repair.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::{Compaction, TICK};
+use crate::engine::result_of;
+use crate::run_in_background::run_in_background;
+use crate::snapshot_repair::check_interval;
+
+/// The pause between two parts of the log, which leaves the disk to the flushes.
+const PAUSE: Duration = Duration::from_millis(500);
+
+impl Compaction {
+    /// Reads the whole log again and again. The engine remembers what it finds.
+    pub(super) async fn scrub(&self) {
+        let interval = check_interval();
+        // The first check comes early, because the start may have read the log from the page cache.
+        let mut due = Instant::now() + interval / 10;
+        loop {
+            sleep_until(due).await;
+            due = Instant::now() + interval;
+            let mut next = Some(0);
+            while let Some(position) = next {
+                let engine = self.engine.clone();
+                let read = run_in_background(engine.blocks(), move || engine.scrub(position));
+                next = read.await.ok().flatten();
+                sleep(PAUSE.min(interval)).await;
+            }
+        }
+    }
+
+    pub(super) async fn repair(&self) {
+        loop {
+            sleep(TICK * 2).await;
+            if !self.engine.damage().is_some_and(|damage| damage.is_repairable) {
+                continue;
+            }
+            let ends = self.ends();
+            if result_of(|done| self.engine.flush_again(done)).await.is_err() {
+                return;
+            }
+            let Some(end) = self.engine.damage().and_then(|damage| damage.purge_before) else { continue };
+            // After a truncation, the file may have no entries left. The engine still frees it only with a further purge.
+            let end = end.max(ends.purged + 1);
+            if ends.snapshot >= end {
+                self.purge_before(end).await;
+            } else if ends.applied >= end {
+                self.take_snapshot().await;
+            }
+        }
+    }
+}

@@ -20,7 +20,7 @@ x-node: &node
   command: serve
   depends_on: {context: {condition: service_completed_successfully}}
   restart: unless-stopped
-  # A leader needs up to 3 s to transfer its leadership and to send its last responses.
+  # A stop takes up to 9 s: the node transfers its leadership, and closes its client connections gradually if it has many.
   stop_grace_period: 10s
   healthcheck:
     # Checks that this node reaches a leader with a majority, and has caught up.

@@ -36,7 +36,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # A leader needs up to 3 s to transfer its leadership and to send its last responses.
+      # A stop takes up to 9 s: the node transfers its leadership, and closes its client connections gradually if it has many.
       terminationGracePeriodSeconds: 15
       securityContext:
         runAsNonRoot: true

@@ -82,7 +82,8 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
         self.sync_data()
     }
 
-    /// Asks the system to forget its cached copy of the durable contents, so that the next read comes from the disk.
+    /// Asks the system to forget its cached copy of the durable contents, so that the next read comes from the disk. It
+    /// also stops reading ahead for this handle.
     fn drop_cache(&self) {}
 
     /// Fails unless `path` still leads to this file. An open file takes writes even after it was deleted, moved or unmounted.
@@ -197,7 +198,9 @@ impl DiskFile for SystemFile {
     #[cfg(target_os = "linux")]
     fn drop_cache(&self) {
         // If the system ignores the advice, reads still work.
-        let _ = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed);
+        for advice in [rustix::fs::Advice::DontNeed, rustix::fs::Advice::Random] {
+            let _ = rustix::fs::fadvise(&self.file, 0, None, advice);
+        }
     }
 
     fn check_is_at(&self, path: &Path) -> io::Result<()> {

@@ -13,12 +13,14 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{Compaction, TICK};
-use crate::engine::result_of;
+use crate::engine::{PIECE_BYTES, result_of};
 use crate::run_in_background::run_in_background;
 use crate::snapshot_repair::check_interval;
 
-/// The pause between two parts of the log, which leaves the disk to the flushes.
-const PAUSE: Duration = Duration::from_millis(500);
+/// The pause between two reads, which leaves the disk to the flushes. It limits a scrub to 2 MiB per second.
+const PAUSE_MAX: Duration = Duration::from_millis(60);
+/// The usual size of the spare files and the unused space in the log.
+const SPARE_BYTES: u64 = 128 << 20;
 
 impl Compaction {
     /// Reads the whole log again and again. The engine remembers what it finds.
@@ -31,12 +33,20 @@ impl Compaction {
             due = Instant::now() + interval;
             let mut next = Some(0);
             while let Some(position) = next {
-                let engine = self.engine.clone();
-                let read = run_in_background(engine.blocks(), move || engine.scrub(position));
+                let (engine, pause) = (self.engine.clone(), self.pause(interval));
+                let read = run_in_background(engine.blocks(), move || engine.scrub(position, pause));
                 next = read.await.ok().flatten();
-                sleep(PAUSE.min(interval)).await;
             }
         }
+    }
+
+    /// Returns a pause with which a scrub needs at most about half of the interval. A simulation must not block.
+    fn pause(&self, interval: Duration) -> Duration {
+        if !self.engine.blocks() {
+            return Duration::ZERO;
+        }
+        let bytes = self.sizes.lock().total() * self.engine.space_factor() + SPARE_BYTES;
+        PAUSE_MAX.min(interval.mul_f64(PIECE_BYTES as f64 / bytes as f64) / 2)
     }
 
     pub(super) async fn repair(&self) {

@@ -20,12 +20,14 @@ pub mod memory;
 mod room;
 mod segments;
 mod sled;
+mod slow_read;
 mod threaded;
 
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use palisade_core::ids::{ClusterId, ClusterName, NodeId, NodeName};
 use palisade_core::token::TokenBase;
@@ -36,6 +38,7 @@ pub use self::copy::copy_log;
 pub use self::kind::EngineKind;
 pub(crate) use self::room::is_full;
 pub use self::segments::open_segments_on;
+pub(crate) use self::slow_read::PIECE_BYTES;
 pub use crate::codec::log::{Record, RecordKind};
 use crate::error::OpenError;
 use crate::flush_meter::FlushMeter;
@@ -186,8 +189,8 @@ pub trait Engine: Send + Sync + 'static {
     }
 
     /// Reads one part of the files from the disk, and looks for [`damage`](Self::damage). The first part has the position 0.
-    /// Returns the position of the next one, if there is any. This can block.
-    fn scrub(&self, _position: u64) -> Option<u64> {
+    /// Returns the position of the next one, if there is any. This blocks for `pause` after each small read.
+    fn scrub(&self, _position: u64, _pause: Duration) -> Option<u64> {
         None
     }
 

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use palisade_host::SharedDisk;
 use parking_lot::Mutex;
@@ -27,7 +28,7 @@ pub(super) trait Reader: Send + Sync + 'static {
 
     fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Record>>;
 
-    fn scrub(&self, position: u64) -> Option<u64>;
+    fn scrub(&self, position: u64, pause: Duration) -> Option<u64>;
 
     fn damage(&self) -> Option<Damage>;
 
@@ -206,8 +207,8 @@ impl<R: Reader> Engine for Threaded<R> {
         self.reader().ok_or_else(|| io::Error::other("the log was closed"))?.read(range, bytes_max)
     }
 
-    fn scrub(&self, position: u64) -> Option<u64> {
-        self.reader()?.scrub(position)
+    fn scrub(&self, position: u64, pause: Duration) -> Option<u64> {
+        self.reader()?.scrub(position, pause)
     }
 
     fn damage(&self) -> Option<Damage> {

@@ -4,6 +4,7 @@ use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use palisade_host::SharedDisk;
@@ -26,8 +27,8 @@ pub(super) struct EntryReader {
 impl Reader for EntryReader {
     const SPACE_FACTOR: u64 = 1;
 
-    fn scrub(&self, position: u64) -> Option<u64> {
-        scrub::next_file(&*self.disk, &self.dir, &self.index, position)
+    fn scrub(&self, position: u64, pause: Duration) -> Option<u64> {
+        scrub::next_file(&*self.disk, &self.dir, &self.index, position, pause)
     }
 
     fn damage(&self) -> Option<Damage> {

@@ -24,12 +24,14 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use palisade_host::{Disk, DiskFile, SystemDisk};
 use parking_lot::Mutex;
 
 use self::store::SledStore;
 use super::room::Room;
+use super::slow_read::slow_read;
 use super::threaded::{self, Opened, Reader};
 use super::{Damage, Engine, Record};
 use crate::codec::log::decode_row;
@@ -39,6 +41,8 @@ use crate::flush_meter::FlushMeter;
 /// sled's setting `segment_size`. It has nothing to do with the `segments` engine.
 const SEGMENT_BYTES: usize = 8 << 20;
 const CACHE_BYTES: u64 = 8 << 20;
+/// The size of one part of a scrub. It is small, because the file stays locked until the part is read.
+const SCRUB_BYTES: usize = 1 << 20;
 
 // The keys in the tree. Those of metadata begin with `M:`, and those of rows with `L` (for log).
 const VOTE: &[u8] = b"M:vote";
@@ -91,9 +95,9 @@ impl Reader for RowReader {
     }
 
     /// Only sled knows the layout of its file. So this finds unreadable sectors, but no wrong bytes, and can't repair anything.
-    fn scrub(&self, position: u64) -> Option<u64> {
+    fn scrub(&self, position: u64, pause: Duration) -> Option<u64> {
         let file = SystemDisk.open(&self.path).ok()?;
-        read_segment(&*file, position).unwrap_or_else(|error| {
+        read_part(&*file, position, pause).unwrap_or_else(|error| {
             let why = format!("{}, after byte {position}: {error}", self.path.display());
             if self.damage.lock().replace(why.clone()).is_none() {
                 tracing::error!(
@@ -114,11 +118,10 @@ impl Reader for RowReader {
     }
 }
 
-/// Reads one of sled's segments from the disk, and returns the position of the next one.
-fn read_segment(file: &dyn DiskFile, position: u64) -> io::Result<Option<u64>> {
-    file.drop_cache();
-    match file.read_at(&mut vec![0; SEGMENT_BYTES], position) {
-        Ok(()) => Ok(Some(position + SEGMENT_BYTES as u64)),
+/// Reads a part of sled's file from the disk, and returns the position of the next one.
+fn read_part(file: &dyn DiskFile, position: u64, pause: Duration) -> io::Result<Option<u64>> {
+    match slow_read(file, &mut vec![0; SCRUB_BYTES], position, pause) {
+        Ok(()) => Ok(Some(position + SCRUB_BYTES as u64)),
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
         Err(error) => Err(error),
     }

@@ -156,11 +156,12 @@ fn a_scrub_reads_the_whole_file_and_reports_errors() {
     let dir = TempDir::new().expect("a temporary directory");
     let engine = open_sled(dir.path()).expect("the log opens");
     append(&*engine, 1, vec![record(1, 60_000); 150]).expect("the entries are durable");
-    let positions: Vec<_> = std::iter::successors(Some(0), |position| engine.scrub(*position)).collect();
+    let positions: Vec<_> =
+        std::iter::successors(Some(0), |position| engine.scrub(*position, Duration::ZERO)).collect();
     let bytes = fs::metadata(dir.path().join("db")).expect("the file exists").len();
-    assert_eq!(positions.len() as u64, bytes / SEGMENT_BYTES as u64 + 1);
+    assert_eq!(positions.len() as u64, bytes / SCRUB_BYTES as u64 + 1);
     assert_eq!(engine.damage(), None);
     // No disk can read at this position.
-    assert_eq!(engine.scrub(u64::MAX), None);
+    assert_eq!(engine.scrub(u64::MAX, Duration::ZERO), None);
     assert!(engine.damage().is_some_and(|damage| !damage.is_repairable));
 }

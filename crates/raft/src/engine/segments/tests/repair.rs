@@ -1,6 +1,7 @@
 //! Damages the files of an open log, and takes the steps of `compaction/repair.rs`.
 
 use std::os::unix::fs::FileExt;
+use std::time::Duration;
 
 use super::*;
 use crate::engine::wait_for;
@@ -26,7 +27,7 @@ fn change_byte(dir: &Path, name: &str, at: usize) {
 fn scrub(engine: &dyn Engine) {
     let mut next = Some(0);
     while let Some(position) = next {
-        next = engine.scrub(position);
+        next = engine.scrub(position, Duration::ZERO);
     }
 }
 

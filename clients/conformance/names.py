@@ -132,16 +132,22 @@ def remembered_address_is_verified_and_a_new_one_is_followed(test):
 
 @scenario
 def new_cluster_is_accepted_although_dns_is_slow(test):
-    """No answer is prompt, so only one that follows the new cluster's refusal can confirm the address."""
-    server, port = NameServer(test, timeout=15), free_port()
-    old, new = (start_insecure_node(test, name, f"locks.test:{port}") for name in ("old", "new"))
-    relay = Relay([old], "127.0.0.1", port)
-    context = test.cluster.write_context(endpoints=[f"locks.test:{port}"], authority=None, server_name=None, token=None)
+    """No answer is prompt, and a round over five endpoints takes seconds. So each answer is old by the time that it is needed."""
+    server, ports = NameServer(test, timeout=15), [free_port() for _ in range(5)]
+    names = [f"locks.test:{port}" for port in ports]
+    old, new = (start_insecure_node(test, name, names[0]) for name in ("old", "new"))
+    relays = [Relay([old], "127.0.0.1", port) for port in ports]
+    context = test.cluster.write_context(endpoints=names, authority=None, server_name=None, token=None)
     actor = test.actor(context, wrapper=server.wrapper)
     actor.unlock(actor.hold(test.name)).result()
-    server.delay = 0.3
-    relay.targets[0] = new
-    relay.close_connections()
+    server.delay = 0.15
+    for relay in relays:
+        relay.targets[0] = f"127.0.0.1:{free_port()}"
+        relay.close_connections()
+    # The pauses between the client's attempts grow during an outage.
+    actor.lock(f"{test.name}/outage", timeout_ms=4000).fails_with()
+    for relay in relays:
+        relay.targets[0] = new
     actor.hold(test.name)
     assert status_of(new)["slots_held"] == 1
 

@@ -40,6 +40,7 @@ pub mod sequencer_text;
 pub mod session;
 pub mod signed_floor;
 pub mod small_map;
+pub mod span;
 pub mod table;
 pub mod token;
 pub mod usage;

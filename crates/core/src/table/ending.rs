@@ -20,6 +20,7 @@ use crate::reply::EndReason;
 use crate::session::{
     Acquisition, AcquisitionState, HeldPart, OutcomeKind, RequestHash, RequestOutcome, Session,
 };
+use crate::span::SpanKind;
 use crate::token::Token;
 use crate::usage::Usages;
 
@@ -142,6 +143,7 @@ impl LockTable {
         let Some(lock) = self.locks.get_mut(&part.lock) else { return };
         let Some(SlotState::Held(tenure)) = lock.slots.get_mut(&part.slot) else { return };
         let Some(holder) = tenure.holders.remove(&id) else { return };
+        ctx.end_span(SpanKind::Hold, holder.granted_at);
         // If the client never learned of the grant, it can't have used the lock, so no lock-delay is needed.
         let needs_delay = ended.starts_lock_delay() && !ctx.unnotified.contains(&id);
         let lock_delay = if needs_delay { holder.delay } else { Millis(0) };

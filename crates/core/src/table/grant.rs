@@ -16,6 +16,7 @@ use crate::mode::Mode;
 use crate::reply::{EndReason, EntryMeta, Grant, GrantedPart, PreviousHolder};
 use crate::session::{Acquisition, AcquisitionState, HeldPart, ProgressReports};
 use crate::small_map::SmallMap;
+use crate::span::SpanKind;
 use crate::token::Token;
 
 impl LockTable {
@@ -86,6 +87,9 @@ impl LockTable {
     fn grant_waiter(&mut self, ctx: &mut ApplyContext, id: AcquisitionId) -> Option<Grant> {
         let mut acquisition = self.sessions.get_mut(&id.session)?.acquisitions.remove(id.number)?;
         let grant = self.assign_slots(ctx, id, &mut acquisition);
+        if grant.is_some() {
+            ctx.end_span(SpanKind::GrantedWait, acquisition.arrived_at);
+        }
         let session = self.sessions.get_mut(&id.session)?;
         session.key_is_retired |= grant.is_some();
         session.acquisitions.insert(id.number, acquisition);

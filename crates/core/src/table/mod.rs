@@ -93,6 +93,7 @@ use crate::reply::{Applied, EntryMeta, Refusal, Reply};
 use crate::reports::Reports;
 use crate::runs::Runs;
 use crate::session::Session;
+use crate::span::{Span, SpanKind};
 use crate::token::TokenBase;
 use crate::usage::Usages;
 
@@ -195,6 +196,7 @@ pub(crate) struct ApplyContext {
     /// The entry that is being applied.
     at: EntryMeta,
     events: Vec<Event>,
+    spans: Vec<Span>,
     /// The locks whose slots or queue this entry has changed. At the end of the entry, `grant_waiters` grants their
     /// waiters if it can, and removes the locks that are idle. Can contain duplicates.
     touched: Vec<LockName>,
@@ -213,12 +215,17 @@ impl ApplyContext {
         Self {
             at,
             events: Vec::new(),
+            spans: Vec::new(),
             touched: Vec::new(),
             contended: Vec::new(),
             unnotified: Vec::new(),
             silence: None,
             search_budget: limits.deadlock_search_max,
         }
+    }
+
+    fn end_span(&mut self, kind: SpanKind, began: WallTime) {
+        self.spans.push(Span::new(kind, began, self.at.wall));
     }
 }
 
@@ -268,11 +275,22 @@ impl LockTable {
     /// Panics if `index` isn't higher than that of every earlier entry. Otherwise two grants could get the
     /// same token, so the node must stop.
     pub fn apply(&mut self, index: LogIndex, envelope: &Envelope) -> Applied {
+        self.apply_measuring(index, envelope, &mut Vec::new())
+    }
+
+    /// Does the same as [`apply`](Self::apply), and appends the waits and holds that the entry ends to `spans`.
+    pub fn apply_measuring(
+        &mut self,
+        index: LogIndex,
+        envelope: &Envelope,
+        spans: &mut Vec<Span>,
+    ) -> Applied {
         assert!(index > self.header.applied, "entry {index} was applied after entry {}", self.header.applied);
         self.header.applied = index;
         self.header.wall_max = self.header.wall_max.max(envelope.wall);
         let at = EntryMeta { index, wall: envelope.wall, node: envelope.node };
         let mut ctx = ApplyContext::new(at, &self.header.limits);
+        ctx.spans = std::mem::take(spans);
         let reply = self.run(&mut ctx, envelope);
         // Grant locks only after the entry has ended everything that it ends (docs/internals/spec.md, section 2).
         self.grant_waiters(&mut ctx);
@@ -289,6 +307,7 @@ impl LockTable {
             session.last_command = index;
             session.ticks = self.ticks.count;
         }
+        *spans = ctx.spans;
         Applied { reply, events: ctx.events, renewed }
     }
 

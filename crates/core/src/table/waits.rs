@@ -5,6 +5,7 @@ use crate::event::{Event, LockEvent};
 use crate::ids::AcquisitionId;
 use crate::reply::{Deadlock, EndReason};
 use crate::session::{Acquisition, OutcomeKind, RequestOutcome};
+use crate::span::SpanKind;
 
 impl LockTable {
     /// Ends a waiting acquisition of a live session. If the client repeats its request, it gets `how` as the
@@ -49,6 +50,7 @@ impl LockTable {
             ctx.touched.push(part.lock.clone());
         }
         self.counts.waiting -= 1;
+        ctx.end_span(SpanKind::FailedWait(ended), acquisition.arrived_at);
         let deadlock = deadlock.map(Box::new);
         ctx.events.push(Event::Lock(LockEvent::WaitEnded { acquisition: id, locks, ended, deadlock }));
     }

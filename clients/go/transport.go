@@ -245,7 +245,7 @@ func explain(endpoint string, err error) *Error {
 		return &Error{Name: tlsFailed, Detail: detail, Advice: "Set PALISADE_CONTEXT to a context of this cluster."}
 	case strings.Contains(text, "tls: ") || strings.Contains(text, "x509: "):
 		detail := fmt.Sprintf("the TLS handshake with %s failed: %v", endpoint, err)
-		return &Error{Name: tlsFailed, Detail: detail, Advice: "Get a current context of this cluster."}
+		return &Error{Name: tlsFailed, Detail: detail, Advice: "Get a current context of this cluster, with client ports instead of peer ports."}
 	}
 	failure := unreachable("could not reach %s: %v", endpoint, err)
 	failure.mayHaveArrived = !errors.As(err, &dialError{})

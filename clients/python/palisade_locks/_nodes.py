@@ -288,9 +288,8 @@ class Call:
             error, keeps_connection = response.error(), self._keeps_connection(copy.endpoint, response)
         except ssl.SSLError as cause:
             reason = "the node runs without TLS" if "WRONG_VERSION_NUMBER" in str(cause) else cause
-            error = PalisadeError(
-                "TLS_FAILED", f"TLS with {copy.endpoint} failed: {reason}", "Use a current context of this cluster."
-            )
+            advice = "Use a current context of this cluster, with client ports instead of peer ports."
+            error = PalisadeError("TLS_FAILED", f"TLS with {copy.endpoint} failed: {reason}", advice)
         except ConnectionRefusedError:
             error = PalisadeError("UNAVAILABLE", "connection refused")
         except (OSError, ValueError) as cause:

@@ -299,6 +299,12 @@ impl Client {
         }
     }
 
+    /// Returns why the latest attempt to connect to a node has failed, or `None` if it has succeeded. This can explain why a lease
+    /// has ended.
+    pub fn connection_error(&self) -> Option<String> {
+        self.handle.settings.connector.last_failure(&self.handle.host.net)
+    }
+
     /// Sends a request that needs no session, such as a read or an admin's change, and waits for its response.
     pub(crate) async fn send_request(&self, op: Op) -> Result<ResponseBody, CallError> {
         self.handle.request(None, op).await?.result.map_err(wire::call_error)
@@ -339,7 +345,10 @@ impl Client {
                 if let Some(error) = no_key.or_else(|| denials.record_failure(&settings.connector, &status)) {
                     return Err(wire::call_error(error));
                 }
-                last_error = format!("{endpoint}: {}", dns::explain(net, endpoint, status.message()));
+                last_error = format!(
+                    "{endpoint}: {}",
+                    dns::explain(net, endpoint, &palisade_host::mismatch::reason(&status))
+                );
                 if status.code() == tonic::Code::FailedPrecondition {
                     old_incarnation_error = Some(last_error.clone());
                 }

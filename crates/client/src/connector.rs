@@ -4,19 +4,18 @@
 //! calls until their timeout. [`Denials`] decides when it reports a denial instead.
 
 use std::error::Error;
-use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use palisade_host::dns::{self, Freshness};
+use palisade_host::mismatch::{self, Protocol};
 use palisade_host::{SharedNet, channel};
 use palisade_proto::convert::error::{error_of, status_of};
 use palisade_proto::v1;
 use palisade_proto::v1::lock_service_client::LockServiceClient;
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
@@ -35,8 +34,6 @@ const DENIED_MIN: Duration = Duration::from_millis(500);
 /// Replaces `DENIED_MIN` if TLS or the credential fails although it has worked before. The credential may just have been
 /// renewed, and the new context file may be about to arrive.
 const RENEWAL_WAIT: Duration = Duration::from_secs(3);
-/// Maximum time to find out whether a port uses TLS.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How often a new connection also refreshes the addresses of the other nodes.
 const PREFETCH_EVERY: Duration = Duration::from_secs(300);
 
@@ -128,46 +125,35 @@ impl Connector {
             Err(status) => status,
         };
         self.check_cluster(&credentials, status.metadata())?;
-        let status = match self.explain_tls(&pinned, address, &credentials, &status).await {
-            Some(message) => {
-                status_of(&v1::Error { name: TLS_FAILED.to_owned(), message, ..v1::Error::default() })
-            }
-            None => status,
-        };
+        let status = self.explain(&pinned, address, &credentials, status).await;
         *self.last_failure.lock() =
-            Some(format!("{address}: {}", dns::explain(net, address, status.message())));
+            Some(format!("{address}: {}", dns::explain(net, address, &mismatch::reason(&status))));
         Err(status)
     }
 
-    /// Returns an error message with advice if the call failed because of TLS, and otherwise `None`.
-    async fn explain_tls(
+    /// Replaces the status of a call that has reached the wrong thing with one that says so.
+    async fn explain(
         &self,
         net: &SharedNet,
         address: &str,
         credentials: &Credentials,
-        status: &Status,
-    ) -> Option<String> {
-        // TLS can only be the cause if the handshake failed, or if the connection broke after it was established. A status that
-        // the node itself sent has no source error.
-        let handshake = handshake_error(status);
-        let is_from_node = status.source().is_none();
-        let is_unreachable = causes(status).any(|cause| cause.is::<tonic::ConnectError>());
-        if handshake.is_none() && (is_from_node || is_unreachable) {
-            return None;
+        status: Status,
+    ) -> Status {
+        let tls_failed =
+            |message| status_of(&v1::Error { name: TLS_FAILED.to_owned(), message, ..v1::Error::default() });
+        if credentials.has_tls() {
+            let Some(why) = mismatch::of_tls(&status) else { return status };
+            return tls_failed(format!(
+                "could not connect to {address} with {}: {why}",
+                self.credentials.describe()
+            ));
         }
-        let node_has_tls = timeout(PROBE_TIMEOUT, uses_tls(net, address)).await.ok().flatten();
-        let context = self.credentials.describe();
-        match (credentials.has_tls(), node_has_tls) {
-            (false, Some(true)) => Some(format!(
+        match mismatch::of_plain_call(net, address, &status).await {
+            Some(Protocol::Tls) => tls_failed(format!(
                 "{address} uses TLS, but this client has no context with a CA certificate; set PALISADE_CONTEXT to a context of this cluster"
             )),
-            (false, _) => None,
-            (true, Some(false)) => Some(format!(
-                "{address} runs without TLS (--insecure), but {context} has a CA certificate; connect with endpoints only, or start the node with TLS"
-            )),
-            (true, _) => handshake.map(|reason| {
-                format!("the TLS handshake with {address} failed ({reason}); check that {context} is current and belongs to this cluster")
-            }),
+            Some(_) => Status::unavailable(mismatch::NOT_A_NODE),
+            None => status,
         }
     }
 
@@ -190,29 +176,6 @@ fn is_from_other_cluster<T>(result: &Result<Response<T>, Status>, expected: u64)
         Err(status) => {
             status.source().is_none() && palisade_proto::token_base_of(status.metadata()) != expected
         }
-    }
-}
-
-fn causes(status: &Status) -> impl Iterator<Item = &(dyn Error + 'static)> {
-    std::iter::successors(status.source(), |cause| (*cause).source())
-}
-
-fn handshake_error(status: &Status) -> Option<String> {
-    let mut errors = causes(status).filter_map(|cause| cause.downcast_ref::<io::Error>());
-    errors.find(|error| error.kind() == ErrorKind::InvalidData).map(ToString::to_string)
-}
-
-/// Returns whether the port at `address` uses TLS, or `None` if that is unclear. It sends the HTTP/2 preface in plain text,
-/// which contains no secret. A TLS port answers with a TLS alert, and a plain port with an HTTP/2 `SETTINGS` frame.
-async fn uses_tls(net: &SharedNet, address: &str) -> Option<bool> {
-    const TLS_ALERT: u8 = 21;
-    const HTTP2_SETTINGS: u8 = 4;
-    let mut connection = net.connect(address).await.ok()?;
-    connection.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.ok()?;
-    match connection.read_u32().await.ok()?.to_be_bytes() {
-        [TLS_ALERT, 3, ..] => Some(true),
-        [0, .., HTTP2_SETTINGS] => Some(false),
-        _ => None,
     }
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 pub struct CpuStarvation {
     /// The time for which the process couldn't run because its control group had used up its CPU quota.
     pub throttled: Duration,
-    /// CPU time that the hypervisor gave to other virtual machines. The sum of all CPUs.
+    /// CPU time that the hypervisor gave to other virtual machines. The average over all CPUs, which is what one thread loses.
     pub stolen: Duration,
 }
 
@@ -70,11 +70,13 @@ fn throttled(stats: &str) -> Option<Duration> {
     })
 }
 
-/// Parses `/proc/stat`. Stolen time is the eighth number of the first line, in units of 10 ms.
+/// Parses `/proc/stat`. Stolen time is the eighth number of the first line, in units of 10 ms. That line adds up
+/// the following ones, of which there is one for each CPU.
 fn stolen(stats: &str) -> Option<Duration> {
     let fields = stats.lines().next()?.strip_prefix("cpu ")?.split_whitespace();
     let ticks: u64 = fields.into_iter().nth(7)?.parse().ok()?;
-    Some(Duration::from_millis(ticks.saturating_mul(10)))
+    let cpus = stats.lines().skip(1).filter(|line| line.starts_with("cpu")).count().max(1);
+    Some(Duration::from_millis(ticks.saturating_mul(10) / cpus as u64))
 }
 
 #[cfg(test)]
@@ -95,6 +97,8 @@ mod tests {
     fn stolen_time_is_the_eighth_number() {
         let stats = "cpu  390518 0 41911 56059 1465 0 465 3394 0 0\ncpu0 1 2\n";
         assert_eq!(stolen(stats), Some(Duration::from_millis(33_940)));
+        let two_cpus = format!("{stats}cpu1 1 2\nintr 5\n");
+        assert_eq!(stolen(&two_cpus), Some(Duration::from_millis(16_970)));
         assert_eq!(stolen(""), None);
     }
 }

@@ -14,6 +14,7 @@ mod entropy;
 mod file_lock;
 pub mod input;
 mod locked_file;
+pub mod mismatch;
 pub mod names;
 mod net;
 mod pause;

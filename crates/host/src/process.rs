@@ -19,7 +19,12 @@ pub fn disk_free_bytes(path: &Path) -> io::Result<u64> {
 /// Raises the soft limit of open files to the hard one. Many systems start a process with only 1,024.
 pub fn raise_open_files_max() -> io::Result<()> {
     let maximum = getrlimit(Resource::Nofile).maximum;
-    Ok(setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })?)
+    let raise_to = |current| setrlimit(Resource::Nofile, Rlimit { current, maximum });
+    match raise_to(maximum) {
+        // macOS can report an unlimited hard limit, and yet refuse more than `OPEN_MAX`.
+        Err(_) if maximum.is_none() && open_files_max() < 10_240 => Ok(raise_to(Some(10_240))?),
+        result => Ok(result?),
+    }
 }
 
 /// Keeps the memory of this process, and so its keys, out of core dumps. Debuggers and profilers can still attach.

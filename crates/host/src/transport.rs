@@ -21,7 +21,7 @@ use tower::service_fn;
 
 use crate::connections::{Admitted, ConnectionControl, Port};
 use crate::net::{BoxedIo, Listener, SharedNet};
-use crate::tls::PortTls;
+use crate::tls::{HandshakeFault, PortTls};
 
 /// Bytes that can be in transit on one HTTP/2 stream. The default of 64 KiB slows large batches down.
 const STREAM_WINDOW: u32 = 4 << 20;
@@ -83,7 +83,10 @@ pub fn channel_with_ping_timeout(
         async move {
             match tokio::time::timeout(connect_timeout, net.connect(&address)).await {
                 Ok(stream) => stream.map(TokioIo::new),
-                Err(_) => Err(io::ErrorKind::TimedOut.into()),
+                Err(_) => {
+                    let why = format!("the connection attempt timed out after {connect_timeout:?}");
+                    Err(io::Error::new(io::ErrorKind::TimedOut, why))
+                }
             }
         }
     })))
@@ -119,7 +122,10 @@ pub struct Incoming {
     connections: mpsc::Receiver<Connection>,
     task: JoinHandle<()>,
     tls: Option<PortTls>,
+    on_fault: Arc<FaultHandler>,
 }
+
+type FaultHandler = dyn Fn(SocketAddr, HandshakeFault, &io::Error) + Send + Sync;
 
 impl Incoming {
     /// Accepts all connections until this value is dropped. The limits for unauthenticated callers don't apply.
@@ -155,12 +161,21 @@ impl Incoming {
                 }
             }
         });
-        Self { connections, task, tls: None }
+        Self { connections, task, tls: None, on_fault: Arc::new(|_, _, _| {}) }
     }
 
     /// Makes all connections use TLS, unless `tls` is `None`.
     pub fn with_tls(mut self, tls: Option<PortTls>) -> Self {
         self.tls = tls;
+        self
+    }
+
+    /// Calls `handler` with the caller's address after each failed TLS handshake.
+    pub fn on_handshake_fault(
+        mut self,
+        handler: impl Fn(SocketAddr, HandshakeFault, &io::Error) + Send + Sync + 'static,
+    ) -> Self {
+        self.on_fault = Arc::new(handler);
         self
     }
 }
@@ -178,7 +193,9 @@ impl futures_core::Stream for Incoming {
         self.connections.poll_recv(context).map(|connection| {
             let mut connection = connection?;
             if let Some(tls) = &self.tls {
-                connection.io = tls.accept(connection.io, connection.remote.name.clone());
+                let (handler, from) = (self.on_fault.clone(), connection.remote.address);
+                let on_fault = Box::new(move |fault, error: &io::Error| handler(from, fault, error));
+                connection.io = tls.accept(connection.io, connection.remote.name.clone(), on_fault);
             }
             Some(Ok(connection))
         })

@@ -99,13 +99,6 @@ fn open_timeout(keepalive: Duration) -> Duration {
     OPEN_TIMEOUT_MAX.min(keepalive * 2)
 }
 
-pub(super) fn describe(status: &Status) -> String {
-    match std::error::Error::source(status) {
-        Some(source) => format!("{}: {source}", status.message()),
-        None => status.message().to_owned(),
-    }
-}
-
 /// Chooses the node to connect to: the leader if it is known, or the next known node.
 pub(super) struct Route {
     nodes: Arc<KnownNodes>,

@@ -315,7 +315,7 @@ impl Driver {
                 if let Some(denial) = self.denials.record_failure(&self.settings.connector, &status) {
                     self.fail_callers(&denial);
                 }
-                self.reconnect = Some(Reconnect::AfterFailure(link::describe(&status)));
+                self.reconnect = Some(Reconnect::AfterFailure(palisade_host::mismatch::reason(&status)));
             }
         }
     }

@@ -7,7 +7,8 @@ use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio_rustls::TlsConnector;
 
-use super::{Certificate, HTTP1, HTTP2, TlsError, parse_authorities, provider};
+use super::stream::Stream;
+use super::{Certificate, HTTP1, HTTP2, TlsError, faults, parse_authorities, verifier};
 use crate::net::{BoxFuture, BoxedIo, Listener, Net, SharedNet};
 
 /// The TLS settings of a client.
@@ -26,9 +27,7 @@ impl ClientTls {
         server_name: Option<&str>,
         certificate: Option<&Certificate>,
     ) -> Result<Self, TlsError> {
-        let builder = ClientConfig::builder_with_provider(provider())
-            .with_protocol_versions(&[&rustls::version::TLS13])?
-            .with_root_certificates(parse_authorities(authority_pem)?);
+        let builder = verifier::trusting(parse_authorities(authority_pem)?, None)?;
         let mut config = match certificate {
             Some(certificate) => builder.with_client_cert_resolver(certificate.resolver()),
             None => builder.with_no_client_auth(),
@@ -71,8 +70,9 @@ impl Net for ClientNet {
                 None => parse_name(crate::net::host_of(address)).map_err(io::Error::other)?,
             };
             let io = self.net.connect(address).await?;
-            let stream = TlsConnector::from(self.tls.config.clone()).connect(name, io).await?;
-            Ok(Box::new(stream) as BoxedIo)
+            let connector = TlsConnector::from(self.tls.config.clone());
+            let stream = connector.connect(name, io).await.map_err(faults::for_caller)?;
+            Ok(Box::new(Stream::Open { stream: stream.into(), is_withdrawn: None }) as BoxedIo)
         })
     }
 }

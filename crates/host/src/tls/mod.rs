@@ -5,11 +5,14 @@
 //! and the server decides which rights that name has.
 
 mod client;
+mod faults;
 mod handshakes;
+mod issuer;
 mod peer;
 mod pem;
 mod port;
 mod stream;
+mod verifier;
 
 use std::sync::Arc;
 
@@ -20,6 +23,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 pub use self::client::ClientTls;
+pub use self::faults::HandshakeFault;
 pub use self::pem::{certificates_of, has_private_key};
 pub use self::port::{PortSettings, PortTls};
 

@@ -1,4 +1,4 @@
-//! A TLS connection of a node.
+//! A TLS connection.
 //!
 //! An accepted connection makes its handshake when it is first read or written, not in the loop that accepts
 //! connections. So a slow handshake delays no other connection, and the limits and timeouts of `connections.rs` also
@@ -13,19 +13,23 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::{TlsAcceptor, TlsStream, server};
 
+use super::faults::{self, HandshakeFault};
 use super::handshakes::run_aside;
 use super::port::{PortSettings, PortTls};
 use crate::net::{BoxFuture, BoxedIo};
 
+/// Is called if the handshake of an accepted connection fails.
+pub(crate) type OnFault = Box<dyn Fn(HandshakeFault, &io::Error) + Send>;
+
 impl PortTls {
     /// Wraps an accepted connection. The handshake sets `name` if the other side presents a certificate with a name.
-    pub(crate) fn accept(&self, io: BoxedIo, name: Arc<OnceLock<String>>) -> BoxedIo {
+    pub(crate) fn accept(&self, io: BoxedIo, name: Arc<OnceLock<String>>, on_fault: OnFault) -> BoxedIo {
         let settings = self.settings();
         let accept = TlsAcceptor::from(settings.server.clone()).accept(io);
         // The few handshakes between nodes must not queue behind those of clients.
         let handshake: BoxFuture<'static, _> =
             if settings.is_for_clients() { Box::pin(run_aside(accept)) } else { Box::pin(accept) };
-        Box::new(Stream::Accepting { handshake, settings, name })
+        Box::new(Stream::Accepting { handshake, settings, name, on_fault })
     }
 }
 
@@ -35,6 +39,7 @@ pub(super) enum Stream {
         handshake: BoxFuture<'static, io::Result<server::TlsStream<BoxedIo>>>,
         settings: Arc<PortSettings>,
         name: Arc<OnceLock<String>>,
+        on_fault: OnFault,
     },
     Open {
         stream: TlsStream<BoxedIo>,
@@ -48,7 +53,7 @@ pub(super) enum Stream {
 impl Stream {
     /// Completes the handshake if necessary, and returns the encrypted stream.
     fn poll_open(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Pin<&mut TlsStream<BoxedIo>>>> {
-        if let Self::Accepting { handshake, settings, name } = self {
+        if let Self::Accepting { handshake, settings, name, on_fault } = self {
             let opened = ready!(Pin::new(handshake).poll(cx)).and_then(|stream| {
                 let mut is_withdrawn = None;
                 if let Some(found) = settings.name_in(stream.get_ref().1.peer_certificates())? {
@@ -57,6 +62,11 @@ impl Stream {
                 }
                 Ok(Self::Open { stream: stream.into(), is_withdrawn })
             });
+            if let Err(error) = &opened
+                && let Some(fault) = HandshakeFault::of(error)
+            {
+                on_fault(fault, error);
+            }
             // If `opened` is an error, `?` returns and the state stays `Failed`. It must not stay `Accepting`, because
             // polling a failed handshake again would panic.
             *self = Self::Failed;
@@ -78,7 +88,8 @@ impl AsyncRead for Stream {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        ready!(self.poll_open(cx))?.poll_read(cx, buf)
+        // In TLS 1.3, a caller learns only with its first read that its certificate was rejected.
+        ready!(self.poll_open(cx))?.poll_read(cx, buf).map_err(faults::for_caller)
     }
 }
 

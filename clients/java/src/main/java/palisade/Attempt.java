@@ -170,7 +170,8 @@ final class Attempt {
         }
         return new PalisadeException(PalisadeException.TLS_FAILED,
                 "the TLS handshake with " + endpoint + " failed: " + error.getMessage(),
-                "Get a context with the certificate authority of this cluster. If the node runs without TLS, use no context.");
+                "Get a context with this cluster's CA certificate, and with client ports instead of peer ports. "
+                        + "If the node runs without TLS, use no context.");
     }
 
     /**

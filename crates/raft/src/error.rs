@@ -146,6 +146,9 @@ pub enum StartError {
 pub enum IdentifyError {
     #[error("could not reach {address}: {why}")]
     Unreachable { address: String, why: String },
+    /// Something has responded, but not a peer port that this node can use. `why` says what to correct.
+    #[error("could not use {address}: {why}")]
+    Mismatch { address: String, why: String },
     /// The called node belongs to another cluster. Or it doesn't know the caller as a member, and the caller could not
     /// prove that it has the cluster key.
     #[error("{address} rejected the request: {why}")]

@@ -6,4 +6,5 @@ mod console_api;
 mod health;
 mod http;
 mod http_copies;
+mod metrics;
 mod releases;

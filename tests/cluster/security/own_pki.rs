@@ -210,3 +210,44 @@ async fn a_certificate_is_reported_before_it_expires() {
     pki.install(&live, &pki.0.pem());
     eventually("the problem is gone", async || (!is_reported()).then_some(())).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_expired_client_certificate_is_counted_and_logged_once() {
+    let pki = Pki::new("company");
+    let live = start(&pki).await;
+    let context =
+        Context { endpoints: vec![live.address(0).to_owned()], ..pki.context(&live, &[WORKER], &pki) };
+    let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+    params.not_after = (SystemTime::now() - Duration::from_secs(60)).into();
+    fs::write(context.certificate_file.as_ref().unwrap(), params.signed_by(&key, &pki.0).unwrap().pem())
+        .unwrap();
+    fs::write(context.key_file.as_ref().unwrap(), key.serialize_pem()).unwrap();
+    for _ in 0..2 {
+        let output =
+            live.palisade_as(&live.save(&context)).args(["lock", "orders/7", "true"]).output().unwrap();
+        assert!(String::from_utf8_lossy(&output.stderr).contains("as expired"), "{output:?}");
+    }
+    assert_eq!(live.cluster.log(0).matches("the caller's certificate has expired").count(), 1);
+    let tls = ClientTls::new(&pki.0.pem(), None, None).unwrap().for_http1();
+    let http = HttpClient { net: tls.over(Host::system().net), ..live.http(0) };
+    let page = http.get("/metrics").await.unwrap().body;
+    let count = page.lines().find_map(|line| {
+        line.strip_prefix("palisade_tls_handshake_failures_total{reason=\"expired_certificate\"} ")
+    });
+    assert!(count.unwrap().parse::<u64>().unwrap() >= 2, "{page}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn wrong_ports_and_authorities_are_named_with_own_certificates() {
+    let pki = Pki::new("company");
+    let live = start(&pki).await;
+    let root = Context { authority: Some(pki.0.pem()), server_name: None, ..live.root_context() };
+    let peer_port = Context { endpoints: vec![live.cluster.nodes()[0].peer_address.clone()], ..root.clone() };
+    let stranger = Context { authority: Some(Pki::new("stranger").0.pem()), ..root };
+    for (context, cause) in
+        [(peer_port, "it is a peer port"), (stranger, r#"the CA "company", but only "stranger" is trusted"#)]
+    {
+        let output = live.palisade_as(&live.save(&context)).arg("status").output().unwrap();
+        assert!(String::from_utf8_lossy(&output.stderr).contains(cause), "{output:?}");
+    }
+}

@@ -47,9 +47,10 @@ pub(super) enum Op {
 }
 
 impl Op {
-    /// Calls the callback of the operation with an error, if it has a callback.
+    /// Calls the callback of the operation with an error, if it has a callback. That of `CheckFiles` is dropped instead, because
+    /// its error would mean that a file is missing.
     pub(super) fn fail(self, why: &str) {
-        if let Self::Write(_, Some(done)) | Self::CheckFiles(done) = self {
+        if let Self::Write(_, Some(done)) = self {
             done(Err(io::Error::other(why.to_owned())));
         }
     }

@@ -184,6 +184,7 @@ pub trait Engine: Send + Sync + 'static {
     }
 
     /// Checks that a restart would find the files that this engine writes to. An error names a file, and doesn't stop the engine.
+    /// An engine that has stopped drops `done`.
     fn check_files(&self, done: Done) {
         done(Ok(()));
     }

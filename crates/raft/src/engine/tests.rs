@@ -180,3 +180,17 @@ fn appending_to_a_closed_log_fails() {
         assert!(append(&*engine, 1, records(1, 1)).is_err());
     });
 }
+
+#[test]
+fn a_closed_log_does_not_report_a_missing_file() {
+    for_each_engine(|_, _, engine| {
+        let check = || {
+            let (sender, receiver) = mpsc::channel();
+            engine.check_files(Box::new(move |result| sender.send(result.is_ok()).expect("the test waits")));
+            receiver.recv().ok()
+        };
+        assert_eq!(check(), Some(true));
+        engine.close();
+        assert_eq!(check(), None);
+    });
+}

@@ -105,6 +105,11 @@ impl Credentials {
         self.keys.as_ref().map_or_else(|| net.clone(), |keys| keys.secure(net.clone(), name))
     }
 
+    /// A node sends its proof only over TLS.
+    pub(super) fn has_tls(&self) -> bool {
+        self.keys.as_ref().is_some_and(|keys| keys.proof().is_some())
+    }
+
     pub(super) fn key_ids(&self) -> Vec<String> {
         self.keys.as_ref().map(|keys| keys.key_ids()).unwrap_or_default()
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use palisade_core::ids::NodeId;
 use palisade_host::dns::{self, Freshness};
+use palisade_host::mismatch::{self, Protocol};
 use palisade_host::{BoxFuture, channel};
 use palisade_proto::raft::v1::peer_client::PeerClient;
 use palisade_proto::raft::v1::{IdentifyRequest, IdentifyResponse};
@@ -28,20 +29,54 @@ impl Replica {
         wait: Duration,
     ) -> BoxFuture<'a, Result<IdentifyResponse, IdentifyError>> {
         Box::pin(async move {
-            let unreachable = |why: &str| IdentifyError::Unreachable {
-                address: address.to_owned(),
-                why: dns::explain(self.net(), address, why),
-            };
             match tokio::time::timeout(wait, self.ask_identity(name, address, wait)).await {
                 Ok(Ok(response)) => Ok(response),
-                Ok(Err(status)) if status.code() == Code::FailedPrecondition => Err(IdentifyError::Refused {
-                    address: address.to_owned(),
-                    why: status.message().to_owned(),
-                }),
-                Ok(Err(status)) => Err(unreachable(status.message())),
-                Err(_) => Err(unreachable(&format!("no response within {wait:?}"))),
+                Ok(Err(status)) => Err(self.explain_failure(address, &status).await),
+                Err(_) => Err(self.unreachable(address, &format!("no response within {wait:?}"))),
             }
         })
+    }
+
+    fn unreachable(&self, address: &str, why: &str) -> IdentifyError {
+        IdentifyError::Unreachable {
+            address: address.to_owned(),
+            why: dns::explain(self.net(), address, why),
+        }
+    }
+
+    /// Returns why a call to another node has failed.
+    pub async fn explain_failure(&self, address: &str, status: &Status) -> IdentifyError {
+        match (status.code(), self.find_mismatch(address, status).await) {
+            (Code::FailedPrecondition, _) => {
+                IdentifyError::Refused { address: address.to_owned(), why: status.message().to_owned() }
+            }
+            (_, Some(why)) => IdentifyError::Mismatch { address: address.to_owned(), why },
+            (_, None) => self.unreachable(address, &mismatch::reason(status)),
+        }
+    }
+
+    async fn find_mismatch(&self, address: &str, status: &Status) -> Option<String> {
+        if status.code() == Code::Unimplemented {
+            let text = status.message();
+            return Some(
+                if text.is_empty() {
+                    "it is no peer port of a Palisade node; check the address"
+                } else {
+                    text
+                }
+                .to_owned(),
+            );
+        }
+        if self.credentials().has_tls() {
+            return mismatch::of_tls(status);
+        }
+        let why = match mismatch::of_plain_call(self.net(), address, status).await? {
+            Protocol::Tls => {
+                "it uses TLS, but the calling node runs with --insecure; use that option on all nodes or on none"
+            }
+            _ => mismatch::NOT_A_NODE,
+        };
+        Some(why.to_owned())
     }
 
     /// Returns whether another process with this node's ID responds at `address`. A copy can have all the same settings, so the

@@ -4,20 +4,19 @@ use std::io;
 use std::time::Duration;
 
 use palisade_host::BoxFuture;
+use tokio::sync::oneshot;
 
 use super::Replica;
 use crate::engine::{Damage, result_of};
 use crate::flush_meter::FlushTimes;
 
 impl Replica {
-    /// Fails if a restart wouldn't find a file of the log. The replica continues all the same.
-    pub fn check_files(&self) -> BoxFuture<'_, io::Result<()>> {
-        let engine = &self.inner.engine;
-        Box::pin(async move {
-            let checked = result_of(|done| engine.check_files(done)).await;
-            // An engine that has failed returns that error instead, and `failed` reports it.
-            checked.or_else(|error| if engine.failed().borrow().is_some() { Ok(()) } else { Err(error) })
-        })
+    /// Fails if a restart wouldn't find a file of the log. The replica continues all the same. Returns `None` if the log has stopped
+    /// before it could look.
+    pub fn check_files(&self) -> BoxFuture<'_, Option<io::Result<()>>> {
+        let (sender, result) = oneshot::channel();
+        self.inner.engine.check_files(Box::new(move |checked| drop(sender.send(checked))));
+        Box::pin(async { result.await.ok() })
     }
 
     /// Flushes the log although nothing has changed. This counts like any other flush: a failure stops the replica, and a full disk
@@ -44,6 +43,16 @@ impl Replica {
     /// Returns the most disk space that the log and the snapshots can need, with the default settings and the current table.
     pub fn disk_bytes_max(&self) -> u64 {
         self.inner.compaction.disk_bytes_max()
+    }
+
+    /// Returns the size of the entries in the log, in bytes.
+    pub fn log_bytes(&self) -> u64 {
+        self.inner.compaction.sizes.lock().total()
+    }
+
+    /// Returns the size of the newest snapshot in bytes, or 0 if there is none.
+    pub fn snapshot_bytes(&self) -> u64 {
+        self.inner.shared.snapshots.newest_bytes()
     }
 
     /// Returns the damage in the log that isn't repaired yet.

@@ -20,7 +20,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tower::ServiceExt;
 
-use super::port::Protection;
+use super::port::{Protection, wrong_port};
 use super::table::ApiMethod;
 use super::{Api, http};
 
@@ -43,6 +43,9 @@ impl Entrance {
         let is_json = request.uri().path().starts_with("/v1/");
         if let Some(method) = frequent.filter(|_| is_json && request.method() == Method::POST) {
             return Box::pin(self.call(method.name, request));
+        }
+        if let Some(refusal) = wrong_port::at_client_port(&request) {
+            return Box::pin(std::future::ready(Ok(refusal)));
         }
         let is_frequent_grpc = frequent.is_some() && !is_json;
         let thread = self.request_thread.as_ref().filter(|_| !is_frequent_grpc);

@@ -8,12 +8,11 @@ use std::any::Any;
 use axum::Router as Routes;
 use axum::body::Body;
 use axum::extract::{Path, Request, State};
-use axum::http::{Extensions, HeaderMap, HeaderValue, Method, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get};
 use futures_util::TryFutureExt;
-use palisade_core::ids::WallTime;
 use palisade_proto::convert::error_code;
 use palisade_proto::{json as proto_json, v1};
 use serde::Serialize;
@@ -21,11 +20,11 @@ use serde_json::json;
 
 use super::document::{JSON, add_error_headers, document};
 use super::input::{self, Input};
+use super::scrape::show_metrics;
 use super::table::ApiMethod;
 use super::{Api, authenticate, batch, client_of, console, kubernetes, openapi, operations, sse};
 use crate::error;
 use crate::limits::principal_shares::Counted;
-use crate::monitoring::metrics;
 use crate::node_state::Authenticated;
 
 /// Resources may cache the public keys for this time, in seconds.
@@ -275,16 +274,6 @@ async fn readyz(State(api): State<Api>) -> Response {
     let Err(why) = api.readiness() else { return "ok\n".into_response() };
     let retry = [(header::RETRY_AFTER, "1")];
     (StatusCode::SERVICE_UNAVAILABLE, retry, format!("this node {why}\n")).into_response()
-}
-
-async fn show_metrics(State(api): State<Api>, extensions: Extensions) -> Response {
-    // Callers at the port for metrics have no credential.
-    let rights = extensions.get::<Authenticated>().map(|known| api.state.rights_of(&known.caller));
-    api.count_problems().await;
-    let (streams, watches) = (api.router.stream_count(), api.watches.stream_count());
-    let now = WallTime(api.state.host.clock.wall_micros());
-    let text = api.state.metrics.render(&api.state.replica, rights.as_ref(), now, streams, watches);
-    ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], text).into_response()
 }
 
 async fn jwks(State(api): State<Api>) -> Response {

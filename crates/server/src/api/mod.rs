@@ -28,6 +28,7 @@ mod openapi_schemas;
 pub(crate) mod operations;
 mod poll;
 pub(crate) mod port;
+mod scrape;
 mod simple;
 mod sse;
 mod stream;
@@ -50,6 +51,7 @@ pub(crate) use self::batch::RELEASES_BYTES_MAX;
 use crate::coordinator::Coordinator;
 use crate::error;
 use crate::limits::address_rates::Rates;
+use crate::limits::semaphore;
 use crate::node_state::NodeState;
 use crate::security::signer::SigningThreads;
 use crate::stream::Router;
@@ -108,10 +110,10 @@ impl Api {
             coordinator,
             router,
             watches,
-            calls: Arc::new(Semaphore::new(limits.calls_max)),
-            keepalives: Arc::new(Semaphore::new(limits.calls_max)),
-            releases: Arc::new(Semaphore::new(limits.calls_max)),
-            polls: Semaphore::new(limits.connections_max),
+            calls: Arc::new(semaphore(limits.calls_max)),
+            keepalives: Arc::new(semaphore(limits.calls_max)),
+            releases: Arc::new(semaphore(limits.calls_max)),
+            polls: semaphore(limits.connections_max),
             signing_threads: Arc::default(),
             survey: parking_lot::Mutex::default(),
             last_catch_up: Mutex::default(),

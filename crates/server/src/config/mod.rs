@@ -124,6 +124,9 @@ pub struct ServerConfig {
     pub tls_names: Vec<String>,
     /// Refuses host names that a web site could have, although the node listens beyond loopback. For `palisade dev`.
     pub refuses_public_names: bool,
+    /// All nodes of the cluster run in this process, as in `palisade dev`. So no other cluster can call them, and nobody chooses their
+    /// addresses.
+    pub is_in_one_process: bool,
     /// The Git commit of the program, for the status. Empty if it is unknown.
     pub commit: &'static str,
 }
@@ -192,6 +195,7 @@ impl ServerConfig {
             peer_tls: None,
             tls_names: Vec::new(),
             refuses_public_names: false,
+            is_in_one_process: false,
             commit: "",
         }
     }

@@ -35,12 +35,17 @@ impl Timing {
         self.election_max * 2
     }
 
-    pub(crate) fn check(self) -> Result<(), &'static str> {
+    /// Fails with the reason if a node can't run with these timeouts.
+    pub fn check(self) -> Result<(), &'static str> {
+        // Raft counts in whole milliseconds.
+        if self.heartbeat.as_millis() == 0 {
+            return Err("--heartbeat must be at least 1 ms");
+        }
         // One late heartbeat must not start an election.
-        if self.heartbeat.is_zero() || self.election_min < self.heartbeat.saturating_mul(2) {
+        if self.election_min < self.heartbeat.saturating_mul(2) {
             return Err("--election-min must be at least twice --heartbeat");
         }
-        if self.election_max <= self.election_min {
+        if self.election_max.as_millis() <= self.election_min.as_millis() {
             return Err("--election-max must be longer than --election-min");
         }
         if self.heartbeat > HEARTBEAT_LIMIT {

@@ -52,6 +52,7 @@ pub use self::bind::hash_key;
 use self::leader::LeaderState;
 use self::leadership_checks::LeadershipChecks;
 use self::session_news::News;
+use crate::limits::semaphore;
 use crate::node_state::NodeState;
 use crate::security::signer::{SequencerVerifier, VerificationQueue};
 
@@ -71,7 +72,7 @@ pub(crate) struct Coordinator {
 
 impl Coordinator {
     pub(crate) fn new(state: Arc<NodeState>) -> Arc<Self> {
-        let verifying = Arc::new(Semaphore::new(state.config.api_limits.verifications_max));
+        let verifying = Arc::new(semaphore(state.config.api_limits.verifications_max));
         let verifier = SequencerVerifier::new(CACHED_SEQUENCERS);
         Arc::new(Self {
             leader: LeaderState::new(state.config.rejections),

@@ -4,3 +4,10 @@
 pub(crate) mod address_rates;
 pub(crate) mod drain;
 pub(crate) mod principal_shares;
+
+use tokio::sync::Semaphore;
+
+/// Returns a semaphore for a configured limit. Admins turn a limit off with the largest number, which `Semaphore::new` rejects.
+pub(crate) fn semaphore(limit: usize) -> Semaphore {
+    Semaphore::new(limit.min(Semaphore::MAX_PERMITS))
+}

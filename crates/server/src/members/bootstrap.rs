@@ -48,7 +48,7 @@ pub(super) async fn attempt(
     if nodes.len() < config.members.len() || lowest != Some(&config.name) {
         return Ok(());
     }
-    let is_listening = state.uptime() < config.timing.election_timeout();
+    let is_listening = state.uptime() < config.timing.election_timeout() && !config.is_in_one_process;
     if is_listening {
         return Ok(());
     }

@@ -12,12 +12,14 @@
 
 mod admit;
 mod bootstrap;
+mod contact;
 mod copies;
 mod error;
 mod incarnations;
 mod join;
 mod policy;
 mod state_log;
+mod survey;
 #[cfg(test)]
 mod tests;
 mod voters;

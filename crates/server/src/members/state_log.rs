@@ -29,10 +29,14 @@ impl StateLog {
         let before = std::mem::replace(&mut *state.vitals.obstacle.lock(), obstacle.clone());
         if before != obstacle {
             self.since = Some(Instant::now());
-        } else if let Some(Obstacle { wait, fix }) = obstacle
+        } else if let Some(Obstacle { wait, fix, is_mistake }) = obstacle
             && self.since.take_if(|since| since.elapsed() >= WAIT_MIN).is_some()
         {
-            tracing::info!("{wait}. {fix}");
+            if is_mistake {
+                tracing::warn!("{wait}. {fix}");
+            } else {
+                tracing::info!("{wait}. {fix}");
+            }
         }
     }
 

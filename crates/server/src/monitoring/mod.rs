@@ -2,6 +2,7 @@
 //!
 //! These modules only count, store and evaluate what the layers above pass to them. They never contact another node.
 
+pub(crate) mod handshakes;
 pub(crate) mod health;
 pub(crate) mod metrics;
 pub(crate) mod process_health;

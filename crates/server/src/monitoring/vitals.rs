@@ -26,6 +26,8 @@ pub(crate) struct Vitals {
     pub(crate) obstacle: Mutex<Option<Obstacle>>,
     /// Describes the peer port if it listens on loopback while other members don't (`tasks/loopback.rs`).
     pub(crate) loopback: Mutex<Option<String>>,
+    /// Says why clients can't use the address that this node gives them (`tasks/loopback.rs`).
+    pub(crate) client_address: Mutex<Option<String>>,
     /// The limits that were near when the status last read a large table.
     pub(crate) table_problems: tokio::sync::Mutex<Option<(Moment, Vec<v1::Problem>)>>,
 }
@@ -36,6 +38,18 @@ pub(crate) struct Obstacle {
     pub(crate) wait: String,
     /// Says in whole sentences what the admin can do.
     pub(crate) fix: &'static str,
+    /// Whether the cause is a known mistake, so that waiting won't help.
+    pub(crate) is_mistake: bool,
+}
+
+impl Obstacle {
+    pub(crate) fn new(wait: impl Into<String>, fix: &'static str) -> Self {
+        Self { wait: wait.into(), fix, is_mistake: false }
+    }
+
+    pub(crate) fn mistake(wait: impl Into<String>, fix: &'static str) -> Self {
+        Self { is_mistake: true, ..Self::new(wait, fix) }
+    }
 }
 
 /// The latest results of `storage_checks`.

@@ -17,7 +17,7 @@ pub enum NodeError {
     Storage(#[from] OpenError),
     #[error("{path}: {source}", path = path.display())]
     Io { path: PathBuf, source: io::Error },
-    #[error("could not listen on {address}: {source}")]
+    #[error("could not listen on {address}: {source}{}", listen_advice(source))]
     Listen { address: String, source: io::Error },
     #[error(transparent)]
     Key(#[from] KeyError),
@@ -47,6 +47,20 @@ pub enum NodeError {
     /// A bug: gRPC reflection can't use the descriptors of the protocol.
     #[error("could not read the descriptors of the protocol: {0}")]
     Descriptors(String),
+}
+
+fn listen_advice(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::AddrInUse => {
+            "; stop the process that uses it, or give each node and each kind of port its own address"
+        }
+        io::ErrorKind::AddrNotAvailable => {
+            "; this machine doesn't have that IP address, so listen on one that it has. Behind NAT, put the outer address in \
+             --advertise or --peer-advertise"
+        }
+        io::ErrorKind::PermissionDenied => "; ports below 1024 need privileges, so choose a higher one",
+        _ => "",
+    }
 }
 
 impl NodeError {

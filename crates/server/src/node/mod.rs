@@ -220,7 +220,10 @@ impl Node {
             self.tasks.spawn(credential_overlaps::run(state.clone()));
         }
         if self.peer_address.ip().is_loopback() {
-            self.tasks.spawn(loopback::run(state.clone(), self.peer_address));
+            self.tasks.spawn(loopback::check_peer_port(state.clone(), self.peer_address));
+        }
+        if !state.config.is_in_one_process {
+            self.tasks.spawn(loopback::check_client_port(state.clone(), self.client_address));
         }
         let audit = state.audit.clone();
         self.tasks.spawn(async move { audit.run().await });

@@ -5,20 +5,23 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::middleware::from_fn;
 use futures_util::stream::{self, StreamExt};
 use palisade_host::Incoming;
 use palisade_proto::raft::v1::relay_server::RelayServer;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 use tonic::transport::server::Connected;
 
 use super::error::NodeError;
 use super::{FailureSender, Node};
 use crate::api::entrance::Entrance;
 use crate::api::grpc_health::GrpcHealth;
-use crate::api::port::{self, Protection};
+use crate::api::port::{self, Protection, wrong_port};
 use crate::api::{Api, compat, http};
+use crate::monitoring::handshakes::{HandshakeLog, Port};
 use crate::relay::forward::RelayService;
 use crate::tasks::{Failure, readiness};
 
@@ -33,17 +36,35 @@ impl Node {
         let relay = RelayServer::new(relay)
             .max_decoding_message_size(crate::relay::forward::MESSAGE_BYTES_MAX)
             .max_encoding_message_size(crate::relay::forward::MESSAGE_BYTES_MAX);
-        let server = palisade_host::server(self.state.replica.stretch(PEER_KEEPALIVE))
-            .layer(tower::util::MapRequestLayer::new(port::trust_peer))
-            .add_service(self.state.replica.peer_server())
+        let routes = Routes::new(self.state.replica.peer_server())
             .add_service(relay)
             .add_service(self.state_check.server(self.state.replica.clone()))
+            .into_axum_router()
+            .fallback(wrong_port::at_peer_port);
+        let incoming = Incoming::at_most(port::PEER_CONNECTIONS_MAX, listener);
+        let server = palisade_host::server(self.state.replica.stretch(PEER_KEEPALIVE))
+            .layer(tower::util::MapRequestLayer::new(port::trust_peer))
+            .add_routes(routes.into())
             .serve_with_incoming_shutdown(
-                Incoming::at_most(port::PEER_CONNECTIONS_MAX, listener)
-                    .with_tls(self.state.keyring.peer_port.clone()),
+                self.with_tls(incoming, Port::Peer),
                 self.listeners.clone().cancelled_owned(),
             );
         self.tasks.spawn(report_failure(server, failed, "peers"));
+    }
+
+    /// Adds the port's certificates, and counts and logs its failed handshakes.
+    fn with_tls(&self, incoming: Incoming, port: Port) -> Incoming {
+        let tls = match port {
+            Port::Client => self.state.keyring.client_port.clone(),
+            Port::Peer => self.state.keyring.peer_port.clone(),
+        };
+        // A connection that is still in its handshake must not keep a stopped node's files open.
+        let (state, log) = (Arc::downgrade(&self.state), HandshakeLog::new(port));
+        incoming.with_tls(tls).on_handshake_fault(move |from, fault, error| {
+            let Some(state) = state.upgrade() else { return };
+            state.metrics.handshake_failed(fault);
+            log.note(from, fault, error);
+        })
     }
 
     pub(super) fn serve_clients(
@@ -69,7 +90,7 @@ impl Node {
             let _entered = io.enter();
             Incoming::at_most(self.state.config.api_limits.connections_max, listener)
         };
-        let incoming = incoming.with_tls(self.state.keyring.client_port.clone());
+        let incoming = self.with_tls(incoming, Port::Client);
         self.tasks.spawn_on(serve_each(incoming, entrance, self.listeners.clone()), &io);
         self.tasks.spawn(api.catch_up_after_start());
         self.tasks.spawn(readiness::run(self.state.clone(), self.router.clone(), health));
@@ -87,13 +108,10 @@ impl Node {
             self.router.clone(),
             self.watches.clone(),
         ));
+        let protection = Protection::new(&self.state, address, http::error_format, http::classify);
+        let routes = compat::adapt(protection.add_to(routes)).layer(from_fn(wrong_port::at_metrics_port));
         let server = palisade_host::server_for_clients(CLIENT_KEEPALIVE)
-            .add_routes(
-                compat::adapt(
-                    Protection::new(&self.state, address, http::error_format, http::classify).add_to(routes),
-                )
-                .into(),
-            )
+            .add_routes(routes.into())
             .serve_with_incoming_shutdown(
                 Incoming::at_most(port::METRICS_CONNECTIONS_MAX, listener),
                 self.listeners.clone().cancelled_owned(),

@@ -10,7 +10,7 @@ pub(crate) mod member_progress;
 mod serving;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use palisade_core::ids::{LogIndex, NodeId, WallTime};
@@ -62,6 +62,8 @@ pub(crate) struct NodeState {
     /// in a cluster whose version it doesn't support.
     pub(crate) version_turn: tokio::sync::Mutex<()>,
     serving: watch::Sender<Option<Serving>>,
+    /// The latest lease epoch in which this process has served, or 0.
+    served_epoch: AtomicU64,
     /// True if this node leads, but no majority has responded for an election timeout.
     without_quorum: AtomicBool,
     started: Moment,
@@ -96,6 +98,7 @@ impl NodeState {
             member_progress: Mutex::new(Progress::new(LogIndex(0))),
             version_turn: tokio::sync::Mutex::default(),
             serving: watch::Sender::new(None),
+            served_epoch: AtomicU64::new(0),
             without_quorum: AtomicBool::new(false),
         })
     }

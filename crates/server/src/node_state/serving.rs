@@ -32,6 +32,13 @@ impl NodeState {
         self.serving().is_some_and(|serving| Some(serving.epoch) == epoch)
     }
 
+    /// Returns whether this process has served in the table's lease epoch, and so has proposed the entry that was just applied.
+    ///
+    /// That is true for exactly one process in the cluster, even for an entry that is committed only after a leader change.
+    pub(crate) fn has_led(&self, table: &LockTable) -> bool {
+        table.header().lease.is_some_and(|lease| lease.epoch.0 == self.served_epoch.load(Ordering::Relaxed))
+    }
+
     /// Waits until this node serves.
     pub(crate) async fn starts_serving(&self) -> Serving {
         let mut changes = self.serving.subscribe();
@@ -56,6 +63,9 @@ impl NodeState {
     }
 
     pub(crate) fn set_serving(&self, serving: Option<Serving>) {
+        if let Some(serving) = serving {
+            self.served_epoch.store(serving.epoch.0, Ordering::Relaxed);
+        }
         self.serving.send_replace(serving);
     }
 

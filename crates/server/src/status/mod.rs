@@ -8,7 +8,7 @@ pub(crate) mod links;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::future::select_ok;
+use futures_util::future::{TryFutureExt, select_ok};
 use palisade_core::ids::NodeId;
 use palisade_core::table::LockTable;
 use palisade_proto::raft::v1::relay_client::RelayClient;
@@ -122,6 +122,7 @@ pub(crate) fn own_addendum(state: &NodeState) -> Addendum {
         log_repairs: state.replica.log_repairs(),
         invalid_key: faults.key.unwrap_or_default(),
         invalid_certificate: faults.certificates.join("; "),
+        client_address: state.vitals.client_address.lock().clone().unwrap_or_default(),
     }
 }
 
@@ -323,9 +324,13 @@ fn local_survey(state: &NodeState, router: &Router, members: &[(NodeId, PeerNode
 /// Asks a peer for its status, and estimates the offset of its clock. A peer that doesn't respond gets the role `Unreachable`.
 async fn ask(state: &NodeState, (id, peer, votes): &(NodeId, PeerNode, bool)) -> Member {
     let sent = state.host.clock.wall_micros();
-    let response = tokio::time::timeout(peer_wait(state), of_peer(state, *id, &peer.peer_address)).await;
+    let call = of_peer(state, *id, &peer.peer_address)
+        .or_else(async |status| Err(state.replica.explain_failure(&peer.peer_address, &status).await));
+    let ((mut report, addendum), failure) = match tokio::time::timeout(peer_wait(state), call).await {
+        Ok(Ok(response)) => (response, None),
+        failed => (Default::default(), failed.ok().and_then(Result::err)),
+    };
     let received = state.host.clock.wall_micros();
-    let (mut report, addendum) = response.ok().and_then(Result::ok).unwrap_or_default();
     let unreachable = || v1::Node { role: node::Role::Unreachable.into(), ..v1::Node::default() };
     // Take the addresses from this node's membership. A new learner doesn't know its own until it has received the membership.
     let node = v1::Node {
@@ -342,6 +347,7 @@ async fn ask(state: &NodeState, (id, peer, votes): &(NodeId, PeerNode, bool)) ->
         clock_error_us: i128::from(sent.abs_diff(received) / 2),
         report,
         addendum,
+        failure,
     }
 }
 

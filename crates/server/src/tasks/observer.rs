@@ -11,6 +11,7 @@ use palisade_core::event::{ClusterEvent, Event, LockEvent, SessionEvent};
 use palisade_core::ids::{LockName, SessionId};
 use palisade_core::reply::{Applied, Deadlock, EndReason, EntryMeta};
 use palisade_core::rights::Verb;
+use palisade_core::span::Span;
 use palisade_core::table::LockTable;
 use palisade_proto::convert;
 use palisade_proto::v1;
@@ -80,10 +81,13 @@ impl Observer for ApplyObserver {
                 .retain(|principal, _| table.accounts().contains_key(principal));
             coordinator.state.access_changes.send_replace(());
         }
-        if !coordinator.state.leads(table) {
+        if !coordinator.state.has_led(table) {
             return;
         }
         coordinator.state.metrics.applied(command, applied);
+        if !coordinator.state.leads(table) {
+            return;
+        }
         let index = table.header().token_base.at(at.index);
         for event in &applied.events {
             // Remove the process health of each ended session, and count the sessions that expired with a lock. `forget`
@@ -97,6 +101,14 @@ impl Observer for ApplyObserver {
             }
             coordinator.state.metrics.count_repeated_run(event, table);
             notify_client(coordinator, event, index, table);
+        }
+    }
+
+    fn measured(&mut self, spans: &[Span], table: &LockTable) {
+        if let Some(coordinator) =
+            self.coordinator.get().filter(|coordinator| coordinator.state.has_led(table))
+        {
+            coordinator.state.metrics.measured(spans);
         }
     }
 

@@ -30,8 +30,9 @@ async fn check_log(state: &NodeState) {
             replica.latest_flush_within(FLUSH_AGE_MAX).is_none() && replica.flush_pending_for().is_zero();
         let idle_log_end = is_idle.then(|| replica.log_end());
         vitals.storage.lock().running = Some(RunningCheck { began: Instant::now(), idle_log_end });
-        let missing = replica.check_files().await.err().map(|error| error.to_string());
-        note_missing_file(state, missing);
+        if let Some(checked) = replica.check_files().await {
+            note_missing_file(state, checked.err().map(|error| error.to_string()));
+        }
         // Too little room is reported anyway. A flush would wait for it, and make the node unready although no entry has to wait.
         if is_idle && measure_free_space(state).await.is_none_or(|free| free >= replica.free_bytes_min()) {
             // After a failure, `Replica::failed` stops the node.

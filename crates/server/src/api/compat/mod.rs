@@ -57,7 +57,7 @@ pub(crate) fn adapt(routes: Routes) -> Routes {
     routes.layer(from_fn(async |mut request: Request, next: Next| {
         let path = request.uri().path();
         if path == "/metrics" {
-            return metrics::add_names(request, next).await;
+            return super::scrape::negotiate(request, |request| metrics::add_names(request, next)).await;
         }
         let service = path.strip_prefix("/palisade.v1.").and_then(|rest| rest.split('/').next());
         if service.is_some_and(|service| GRPC_SERVICES.contains(&service)) {

@@ -13,6 +13,7 @@ mod items;
 mod origin;
 mod request_body;
 mod unread_body;
+pub(crate) mod wrong_port;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

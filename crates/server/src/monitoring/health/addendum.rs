@@ -22,11 +22,18 @@ pub(crate) struct Addendum {
     pub(crate) invalid_key: String,
     /// What is wrong with the files of the admin's certificates.
     pub(crate) invalid_certificate: String,
+    /// Why clients can't use the address that the node gives them.
+    pub(crate) client_address: String,
 }
 
 impl Addendum {
     pub(crate) fn attach_to(mut self, metadata: &mut MetadataMap) {
-        for text in [&mut self.log_damage, &mut self.invalid_key, &mut self.invalid_certificate] {
+        for text in [
+            &mut self.log_damage,
+            &mut self.invalid_key,
+            &mut self.invalid_certificate,
+            &mut self.client_address,
+        ] {
             text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
         }
         metadata

@@ -1,4 +1,4 @@
-//! Names the links that are cut between voters that run.
+//! Names the links that are cut between voters that run, and the addresses that others can't use.
 
 use palisade_proto::v1::Problem;
 
@@ -13,7 +13,17 @@ pub(super) const CHECK_LINKS: &str =
 pub(crate) const LISTEN_BEYOND_LOOPBACK: &str = "Unless a proxy forwards to that port, other machines cannot reach this node. \
     Set --peer-listen to this machine's IP address or to 0.0.0.0:PORT. A host name can resolve to loopback through /etc/hosts.";
 
+pub(crate) const ADVERTISE_REACHABLE: &str = "Set --listen to this machine's IP address, or set --advertise to the address at which \
+    clients reach this node.";
+
 impl Survey {
+    pub(super) fn client_address_problems(&self) -> impl Iterator<Item = Problem> {
+        let affected = self.reachable().filter(|member| !member.addendum.client_address.is_empty());
+        affected.map(|member| {
+            Code::ClientAddress.of_member(member, member.addendum.client_address.clone(), ADVERTISE_REACHABLE)
+        })
+    }
+
     /// Reports a peer port on loopback only if this node shows signs of being unreachable, because a proxy may forward to it.
     pub(super) fn loopback_problem(&self) -> Option<Problem> {
         let text = self.loopback.clone()?;

@@ -1,6 +1,7 @@
 //! Finds members that are missing or behind, and says what this means for the quorum.
 
 use palisade_proto::v1::Problem;
+use palisade_raft::IdentifyError;
 
 use super::links::CHECK_LINKS;
 use super::{Code, Member, Survey, format_seconds, join_names};
@@ -26,7 +27,11 @@ impl Survey {
         } else {
             let learners = self.members.iter().filter(|member| !member.node.votes && !member.node.ready);
             // A learner with the name of a voter is about to replace this voter. The advice for the voter mentions it.
-            problems.extend(learners.filter(|learner| !self.has_name_of_voter(learner)).map(learner_problem));
+            problems.extend(
+                learners
+                    .filter(|learner| !self.has_name_of_voter(learner))
+                    .map(|learner| self.learner_problem(learner)),
+            );
         }
         problems
     }
@@ -60,6 +65,9 @@ impl Survey {
             let doubt = self.other_opinion().unwrap_or_default();
             return Code::NoLeader
                 .of_cluster(format!("{own} reaches no leader with a majority.{since}{doubt}"), fix);
+        }
+        if let Some(obstacle) = self.obstacle.as_ref().filter(|obstacle| obstacle.is_mistake) {
+            return Code::NoQuorum.of_cluster(format!("{own} is {}.{since}", obstacle.wait), obstacle.fix);
         }
         let missing = join_names(self.voting().filter(|voter| !voter.is_reachable()));
         Code::NoQuorum.of_cluster(
@@ -120,7 +128,11 @@ impl Survey {
             None | Some(0) => format!("{name} is unreachable."),
             Some(seconds) => format!("{name} has been unreachable for {}.", format_seconds(seconds)),
         };
-        Code::VoterUnreachable.of_member(voter, text, self.replacement_advice(voter))
+        Code::VoterUnreachable.of_member(
+            voter,
+            text,
+            self.mismatch(voter).unwrap_or_else(|| self.replacement_advice(voter)),
+        )
     }
 
     /// Returns the advice for an unreachable voter: how and when it gets replaced.
@@ -160,17 +172,25 @@ impl Survey {
     fn has_name_of_voter(&self, learner: &Member) -> bool {
         self.voting().any(|voter| voter.node.name == learner.node.name)
     }
-}
 
-fn learner_problem(learner: &Member) -> Problem {
-    let name = &learner.node.name;
-    if learner.is_reachable() {
-        return Code::LearnerBehind.of_member(
-            learner,
-            format!("The learner {name} {}.", learner.report.not_ready),
-            CATCH_UP_ADVICE,
-        );
+    /// Returns a sentence if something else than this member has responded at its address.
+    fn mismatch(&self, member: &Member) -> Option<String> {
+        let Some(IdentifyError::Mismatch { address, why }) = &member.failure else { return None };
+        Some(format!("{} called {} at {address}, but {why}.", self.own_name, member.node.name))
     }
-    let fix = format!("Start it, or remove it: palisade admin remove-node {name}");
-    Code::LearnerUnreachable.of_member(learner, format!("The learner {name} is unreachable."), fix)
+
+    fn learner_problem(&self, learner: &Member) -> Problem {
+        let name = &learner.node.name;
+        if learner.is_reachable() {
+            return Code::LearnerBehind.of_member(
+                learner,
+                format!("The learner {name} {}.", learner.report.not_ready),
+                CATCH_UP_ADVICE,
+            );
+        }
+        let fix = self
+            .mismatch(learner)
+            .unwrap_or_else(|| format!("Start it, or remove it: palisade admin remove-node {name}"));
+        Code::LearnerUnreachable.of_member(learner, format!("The learner {name} is unreachable."), fix)
+    }
 }

@@ -24,9 +24,10 @@ use palisade_proto::v1::get_status_response::State;
 use palisade_proto::v1::node::Role;
 use palisade_proto::v1::problem::{Severity, Topic};
 use palisade_proto::v1::{self, Problem};
+use palisade_raft::IdentifyError;
 
 pub(crate) use self::addendum::Addendum;
-pub(crate) use self::links::LISTEN_BEYOND_LOOPBACK;
+pub(crate) use self::links::{ADVERTISE_REACHABLE, LISTEN_BEYOND_LOOPBACK};
 use crate::config::timing::Timing;
 use crate::monitoring::vitals::Obstacle;
 
@@ -60,6 +61,7 @@ codes! {
     VoterBehind: "voter_behind", Members, Failure;
     LinkBroken: "link_broken", Members, Failure;
     PeerLoopback: "peer_loopback", Members, Failure;
+    ClientAddress: "client_address", Members, Warning;
     Dns: "dns", Members, Warning;
     SlowLink: "slow_link", Members, Failure;
     ChangingVoters: "changing_voters", Members, Warning;
@@ -141,6 +143,8 @@ pub(crate) struct Member {
     pub(crate) node: v1::Node,
     pub(crate) report: NodeStatusResponse,
     pub(crate) addendum: Addendum,
+    /// Why the member is unreachable. `None` if it has responded, or if the call has timed out.
+    pub(crate) failure: Option<IdentifyError>,
     /// How far the member's wall clock is ahead of this node's, in microseconds. It is negative if that clock is behind.
     pub(crate) clock_offset_us: i128,
     /// The offset can be wrong by this much, which is half of the time that the call took.
@@ -200,6 +204,7 @@ impl Survey {
         problems.extend(self.loopback_problem());
         problems.extend(self.missing_data());
         problems.extend(self.election_problems());
+        problems.extend(self.client_address_problems());
         problems.extend(self.dns_problems());
         problems.extend(self.version_problem());
         for problem in self.machine_problems() {

@@ -33,13 +33,18 @@ const FAILED: JobGauge =
     JobGauge { name: "palisade_job_failed", help: "1 for each job that palisade_jobs_failed counts" };
 
 impl Metrics {
-    /// Sets the gauges that count jobs, and returns the series of the jobs that a caller with these `rights` may observe.
+    /// Sets `palisade_jobs`. A restored job has keys, but no runs, and finding it can take a look at every checkpoint.
+    pub(crate) fn count_all_jobs(&self, table: &LockTable) {
+        let has_run = |job: &JobSummary<'_>| job.last_run.is_some() || table.last_key(job.lock).is_some();
+        self.jobs.set(table.jobs().chain(table.jobs_without_runs()).filter(has_run).count() as u64);
+    }
+
+    /// Sets the gauges of failed and late jobs, and returns the series of the jobs that a caller with these `rights` may observe.
     pub(super) fn count_jobs(&self, table: &LockTable, rights: Option<&Rights>, now: WallTime) -> String {
         let jobs: Vec<JobSummary<'_>> = table.jobs().collect();
         let ran = jobs.iter().filter(|job| job.last_run.is_some());
         let late = jobs.iter().filter(|job| table.is_job_late(job.lock, now));
         let failed = jobs.iter().filter(|job| job.has_failed());
-        self.jobs.set(ran.clone().count() as u64);
         self.jobs_late.set(late.clone().count() as u64);
         self.jobs_failed.set(failed.clone().count() as u64);
         let Some(rights) = rights else { return String::new() };

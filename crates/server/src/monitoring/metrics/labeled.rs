@@ -20,11 +20,19 @@ pub(crate) type Counters = Labeled<Counter>;
 
 impl<M: Default> Labeled<M> {
     pub(super) fn new(label: &'static str, values: impl IntoIterator<Item = &'static str>) -> Self {
-        Self { label, series: values.into_iter().map(|value| (value, M::default())).collect() }
+        Self::with(label, values, M::default)
     }
 }
 
 impl<M> Labeled<M> {
+    pub(super) fn with(
+        label: &'static str,
+        values: impl IntoIterator<Item = &'static str>,
+        create: fn() -> M,
+    ) -> Self {
+        Self { label, series: values.into_iter().map(|value| (value, create())).collect() }
+    }
+
     /// Returns the metric of a value, or `None` if the label doesn't list the value, which is a bug.
     pub(super) fn get(&self, value: &str) -> Option<&M> {
         let found = self.series.iter().find(|(known, _)| *known == value).map(|(_, metric)| metric);

@@ -1,13 +1,14 @@
 //! The metrics of a node. [`Metrics`] declares each one; the table in `docs/reference/metrics.md` is generated from them.
 //!
-//! Every node applies every log entry, but only the leader counts the entry's events, such as grants. So the sum over all nodes
-//! counts each event once. A restarted node applies old entries again, but it doesn't lead at that time, so it counts nothing
-//! twice.
+//! Every node applies every log entry, but only the leader that has proposed an entry counts its events, such as grants. So the sum
+//! over all nodes counts each event once. A restarted node applies old entries again, but this process hasn't proposed them, so it
+//! counts nothing twice.
 
 mod groups;
 mod jobs;
 mod labeled;
 mod observations;
+pub(crate) mod process;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -15,6 +16,7 @@ use std::time::Duration;
 use palisade_core::ids::WallTime;
 use palisade_core::rejections::Reason;
 use palisade_core::rights::Rights;
+use palisade_host::tls::HandshakeFault;
 use palisade_proto::v1;
 use palisade_raft::Replica;
 use prometheus_client::encoding::text::encode;
@@ -90,6 +92,10 @@ metrics! {
         => grants: Counters = Labeled::new("reason", ["immediate", "waited"]);
     "palisade_grant_latency_seconds", "Time from an acquire request's arrival at the leader until it was granted or queued, or failed to commit"
         => grant_latency: Histogram = latency_histogram();
+    "palisade_lock_wait_seconds", "Time that queued acquisitions waited, recorded by the leader when a wait ends"
+        => lock_wait: Labeled<Histogram> = Labeled::with("result", ["granted", "timed_out", "other"], span_histogram);
+    "palisade_lock_hold_seconds", "Time that slots were held, recorded by the leader when a hold ends"
+        => lock_hold: Histogram = span_histogram();
     "palisade_releases_total", "Releases applied while this node was the leader"
         => releases: Counters = Labeled::new("result", ["released", "repeated", "not_held"]);
     "palisade_holds_ended_total", "Holds (counted per slot) that ended while this node was the leader"
@@ -126,7 +132,7 @@ metrics! {
         => slots_in_lock_delay: Gauge;
     "palisade_shards_without_owner", "Shards that no member holds, across all groups"
         => shards_without_owner: Gauge;
-    "palisade_jobs", "Jobs that have run with a key"
+    "palisade_jobs", "Jobs that have run with a key, including those restored from a backup"
         => jobs: Gauge;
     "palisade_jobs_failed", "Jobs whose last run failed, lost its lock, or was cut short"
         => jobs_failed: Gauge;
@@ -165,6 +171,10 @@ metrics! {
         => log_restarts: Counter;
     "palisade_log_repairs_total", "Damaged Raft log files that this node has repaired"
         => log_repairs: Counter;
+    "palisade_log_size_bytes", "Size of the entries in this node's Raft log"
+        => log_size: Gauge;
+    "palisade_snapshot_size_bytes", "Size of this node's newest snapshot; 0 if it has none"
+        => snapshot_size: Gauge;
     "palisade_log_fsync_seconds", "Raft log fsync latency over the last 1024 fsyncs"
         => log_fsync: Labeled<SecondsGauge> = Labeled::new("quantile", ["0.5", "0.99"]);
     "palisade_proposals_failed_total", "Proposals from this node that failed to commit or whose outcome is unknown"
@@ -190,10 +200,19 @@ metrics! {
         => watch_resyncs: Counter;
     "palisade_authentication_failures_total", "Requests without a valid access token or client certificate"
         => authentication_failures: Counters = Labeled::new("reason", ["missing", "invalid", "revoked"]);
+    "palisade_tls_handshake_failures_total", "Failed TLS handshakes at this node's client and peer ports"
+        => handshake_failures: Counters = Labeled::new("reason", HandshakeFault::ALL.iter().map(|fault| fault.name()));
     "palisade_permission_denials_total", "Requests denied because the caller lacked a permission"
         => permission_denials: Counter;
     "palisade_requests_total", "Requests received"
         => requests: Counters = Labeled::new("op", operations.iter().copied());
+}
+
+/// Buckets for waits and holds, from 1 ms to a day.
+fn span_histogram() -> Histogram {
+    let below_a_minute = [0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0];
+    let minutes = [1.0, 2.0, 5.0, 10.0, 30.0, 60.0, 120.0, 240.0, 480.0, 1_440.0];
+    Histogram::new(below_a_minute.into_iter().chain(minutes.map(|count| count * 60.0)))
 }
 
 /// Buckets for pauses, from 10 ms to 82 s.
@@ -225,6 +244,10 @@ impl Metrics {
         }
     }
 
+    pub(crate) fn handshake_failed(&self, fault: HandshakeFault) {
+        self.handshake_failures.add(fault.name(), 1);
+    }
+
     pub(crate) fn set_problems(&self, problems: &[v1::Problem]) {
         for code in Code::NAMES {
             if let Some(gauge) = self.problems.get(code) {
@@ -245,6 +268,8 @@ impl Metrics {
         let (status, flush) = (replica.status(), replica.flush_times());
         self.pending_bytes.set(replica.pending_bytes() as u64);
         self.log_repairs.inner().fetch_max(replica.log_repairs(), Ordering::Relaxed);
+        self.log_size.set(replica.log_bytes());
+        self.snapshot_size.set(replica.snapshot_bytes());
         self.is_leader.set(replica.leads_majority().into());
         self.term.set(status.term.0);
         self.committed.set(status.committed.0);

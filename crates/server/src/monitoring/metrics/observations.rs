@@ -6,6 +6,7 @@ use palisade_core::command::Command;
 use palisade_core::event::{Event, LockEvent, SessionEvent};
 use palisade_core::rejections::{RejectedBy, Rejections};
 use palisade_core::reply::{Applied, EndReason, Refusal, Reply};
+use palisade_core::span::{Span, SpanKind};
 use palisade_proto::convert::ErrorName;
 use palisade_proto::convert::rejections::gap;
 use palisade_proto::v1;
@@ -56,7 +57,7 @@ label! {
 }
 
 impl Metrics {
-    /// Counts what an entry did. Only the serving leader calls this.
+    /// Counts what an entry did. Only the leader that has proposed it calls this.
     pub(crate) fn applied(&self, command: &Command, applied: &Applied) {
         let mut freed = false;
         for event in &applied.events {
@@ -94,6 +95,21 @@ impl Metrics {
             (Command::Release(_), Reply::Released(_)) => self.releases.add("repeated", u64::from(!freed)),
             (Command::Release(_), _) => self.releases.add("not_held", 1),
             _ => {}
+        }
+    }
+
+    /// Records the waits and holds that an entry has ended. Only the leader that has proposed it calls this.
+    pub(crate) fn measured(&self, spans: &[Span]) {
+        for span in spans {
+            let histogram = match span.kind {
+                SpanKind::Hold => Some(&self.lock_hold),
+                SpanKind::GrantedWait => self.lock_wait.get("granted"),
+                SpanKind::FailedWait(EndReason::TimedOut) => self.lock_wait.get("timed_out"),
+                _ => self.lock_wait.get("other"),
+            };
+            if let Some(histogram) = histogram {
+                histogram.observe(span.length.as_secs_f64());
+            }
         }
     }
 

@@ -11,6 +11,7 @@ use palisade_host::input;
 
 use crate::files;
 pub(crate) use crate::values::duration;
+use crate::values::without_names;
 
 /// Options that every command accepts.
 #[derive(Debug, Args)]
@@ -64,14 +65,15 @@ impl Globals {
         if let Some(private) = ContextInUse::of_tests() {
             return private;
         }
+        let endpoints = without_names(&self.endpoints);
         let mut found = match self.named_context() {
             Some(path) if files::is_standard_stream(path) => {
                 ContextInUse { context: context_from_stdin(path)?, path: None }
             }
-            named => ContextInUse::find(named, &self.endpoints)?,
+            named => ContextInUse::find(named, &endpoints)?,
         };
         if !self.endpoints.is_empty() {
-            found.context.endpoints = input::addresses(&self.endpoints, found.context.authority.is_some());
+            found.context.endpoints = input::addresses(&endpoints, found.context.authority.is_some());
         }
         Ok(found)
     }

@@ -24,6 +24,20 @@ impl Failure {
         Self { exit, error: error.into() }
     }
 
+    /// Widens the advice of a denied acquire request to all locks with this prefix. The cluster can only name the one lock that it
+    /// has seen, so a command that uses several would be denied again.
+    pub(crate) fn needing_locks_under(self, prefix: &str) -> Self {
+        let text = self.to_string();
+        match text.rfind(&format!("'acquire {prefix}")).filter(|_| text.contains("palisade access allow ")) {
+            Some(at) => Self::new(self.exit, anyhow::anyhow!("{}'acquire {prefix}*'", &text[..at])),
+            None if text.contains("may not acquire any lock") => Self::new(
+                self.exit,
+                anyhow::anyhow!("{text}\n  This command needs the permission: acquire {prefix}*"),
+            ),
+            None => self,
+        }
+    }
+
     /// Returns whether nobody reads the output any longer, for example because `head` has ended.
     pub(crate) fn is_closed_pipe(&self) -> bool {
         let error = self.error.downcast_ref::<std::io::Error>();

@@ -14,6 +14,8 @@ use tracing::{Level, Metadata};
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::layer::{Context, Filter};
 
+use crate::{json_log, stderr};
+
 /// Maximum number of lines that one log statement writes in each `PERIOD`.
 const LINES_MAX: u64 = 50;
 const PERIOD: Duration = Duration::from_secs(10);
@@ -46,7 +48,13 @@ impl<S> Filter<S> for LogLimit {
         let (began, count) = periods.entry(metadata.callsite()).or_insert_with(|| (Instant::now(), 0));
         if began.elapsed() >= PERIOD {
             if *count > LINES_MAX {
-                say!("palisade: left out {} earlier lines like the next one", *count - LINES_MAX);
+                let omitted = *count - LINES_MAX;
+                let text = format!("palisade: left out {omitted} earlier lines like the next one");
+                stderr::write_line(json_log::count_or(
+                    text,
+                    "left out earlier lines like the next one",
+                    omitted,
+                ));
             }
             (*began, *count) = (Instant::now(), 0);
         }

@@ -8,7 +8,7 @@ use tracing_subscriber::filter::{FilterExt, LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
-use crate::{Cli, Command, log_limit, stderr};
+use crate::{Cli, Command, json_log, log_limit, stderr};
 
 /// Nodes log by default. All other commands print only messages of this program, unless `-v` asks for those of the libraries.
 pub(crate) fn start(cli: &Cli) {
@@ -34,11 +34,12 @@ pub(crate) fn start(cli: &Cli) {
         // These are the modules of this program. Their warnings appear even without `-v`, unless `--quiet` hides them.
         .with_target("palisade::", program)
         .with_target("audit", LevelFilter::OFF);
-    let ansi = std::io::stderr().is_terminal();
-    let lines = tracing_subscriber::fmt::layer()
-        .with_writer(|| stderr::Lines::Messages)
-        .with_target(false)
-        .with_ansi(ansi);
+    let lines = tracing_subscriber::fmt::layer().with_writer(|| stderr::Lines::Messages);
+    let lines = if json_log::is_selected() {
+        lines.json().flatten_event(true).with_current_span(false).with_span_list(false).boxed()
+    } else {
+        lines.with_target(false).with_ansi(std::io::stderr().is_terminal()).boxed()
+    };
     // The filters of single layers don't stop `tracing::enabled!`. Without this one, a node would prepare an audit line for each
     // log entry, only to drop it.
     let wanted =

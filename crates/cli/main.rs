@@ -25,6 +25,7 @@ mod failure;
 mod files;
 mod help;
 mod job;
+mod json_log;
 mod locked;
 mod log_limit;
 mod logging;
@@ -272,11 +273,19 @@ fn main() -> ExitCode {
 /// Parses the command line. The syntax of `palisade lock` depends on whether it contains `--`.
 fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
     let mut program = compat::add_names(help::for_terminal(Cli::command()));
+    program = values::allow_negative_numbers(program);
+    let command = compat::command_word(&words, &program);
+    if command == "serve" {
+        json_log::select(&words);
+        program = commands::serve::variables::without_unusable(program, &words);
+    }
     if !words.iter().any(|word| word == "--") {
         program = program.mut_subcommand("lock", commands::lock::without_separator);
     }
     let translated = compat::translate(&words, &program)?;
-    let matches = program.try_get_matches_from_mut(translated)?;
+    let matches = program
+        .try_get_matches_from_mut(translated)
+        .map_err(|error| help::hints::with_hint(error, command))?;
     compat::apply(&matches, &words, &program);
     let mut cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut program))?;
     // Ignore PALISADE_ENDPOINTS if it is empty, or if `--context` or PALISADE_CONTEXT names a context. The endpoints of such a
@@ -292,8 +301,12 @@ fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
 /// Prints a usage error or the help, and returns the exit code. `lock`, `elect` and `shards` exit with 125, because 2
 /// could be mistaken for the exit code of their command.
 fn usage(error: &clap::Error) -> Exit {
-    // There is nobody to report to if the output is closed.
-    let _ = error.print();
+    if json_log::is_selected() && error.use_stderr() {
+        say!("{}", error.to_string().trim_start_matches("error: "));
+    } else {
+        // There is nobody to report to if the output is closed.
+        let _ = error.print();
+    }
     let program = Cli::command();
     let subcommand = std::env::args_os().skip(1).find(|word| program.find_subcommand(word).is_some());
     match error.kind() {

@@ -9,8 +9,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::args::{Color, Format, Globals};
-use crate::compat;
-use crate::stderr::{self, Lines};
+use crate::{compat, json_log, stderr};
 
 /// Prints a line to stderr and ignores errors. `eprintln!` would panic if stderr is closed. In `palisade lock`, that would
 /// release the lock while the command is still running.
@@ -19,8 +18,8 @@ macro_rules! say {
 }
 
 pub(crate) fn say(text: Arguments<'_>) {
-    // One write for each line, so that the lines of several processes don't mix.
-    stderr::write(Lines::Messages, format!("{text}\n").as_bytes());
+    let text = text.to_string();
+    stderr::write_line(if json_log::is_selected() { json_log::of_message(&text) } else { text });
 }
 
 /// The output settings of this run.

@@ -86,7 +86,9 @@ fn metric_row(text: &str, stem: &str, kind: &str) -> String {
         _ => stem.to_owned(),
     };
     let help = text.lines().find_map(|line| line.strip_prefix(&format!("# HELP {stem} "))).unwrap();
-    let series = text.lines().filter_map(|line| line.strip_prefix(&name)?.strip_prefix('{')?.split_once('='));
+    let sample = if kind == "histogram" { format!("{name}_count") } else { name.clone() };
+    let series =
+        text.lines().filter_map(|line| line.strip_prefix(&sample)?.strip_prefix('{')?.split_once('='));
     let (labels, values): (Vec<_>, Vec<_>) =
         series.map(|(label, rest)| (label, format!("`{}`", rest.split('"').nth(1).unwrap()))).unzip();
     let label = match labels.first() {

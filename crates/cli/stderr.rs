@@ -8,12 +8,15 @@ use std::backtrace::{Backtrace, BacktraceStatus};
 use std::collections::VecDeque;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
+use std::panic::PanicHookInfo;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{SigSet, Signal};
 use rustix::io::Errno;
+
+use crate::json_log;
 
 /// Maximum number and total size of the waiting lines of each kind. So a flood of audit lines can't displace an error.
 const WAITING_LINES_MAX: usize = 16_384;
@@ -53,18 +56,38 @@ pub(crate) fn write(kind: Lines, text: &[u8]) {
     }
 }
 
+/// Writes or queues a message with one write, so that the lines of several processes don't mix.
+pub(crate) fn write_line(line: String) {
+    write(Lines::Messages, (line + "\n").as_bytes());
+}
+
 /// Makes all later writes return at once, also the message of a panic. Call [`flush`] before the process ends.
 pub(crate) fn start_queue() {
+    std::panic::set_hook(Box::new(|panic| write_line(describe_panic(panic))));
     // A process that can't start a thread still prints its messages.
-    let Ok(queue) = Queue::start(io::stderr()) else { return };
-    let _ = QUEUE.set(queue);
-    std::panic::set_hook(Box::new(|panic| {
-        say!("thread '{}' {panic}", thread::current().name().unwrap_or("<unnamed>"));
-        let backtrace = Backtrace::capture();
-        if backtrace.status() == BacktraceStatus::Captured {
-            say!("{backtrace}");
-        }
-    }));
+    if let Ok(queue) = Queue::start(io::stderr()) {
+        let _ = QUEUE.set(queue);
+    }
+}
+
+fn describe_panic(panic: &PanicHookInfo<'_>) -> String {
+    let (thread, backtrace) = (thread::current(), Backtrace::capture());
+    let thread = thread.name().unwrap_or("<unnamed>");
+    let backtrace = (backtrace.status() == BacktraceStatus::Captured).then(|| backtrace.to_string());
+    if !json_log::is_selected() {
+        return format!(
+            "thread '{thread}' {panic}{}",
+            backtrace.map(|text| format!("\n{text}")).unwrap_or_default()
+        );
+    }
+    let fields = serde_json::json!({
+        "message": "a thread panicked",
+        "thread": thread,
+        "panic": panic.payload_as_str(),
+        "location": panic.location().map(ToString::to_string),
+        "backtrace": backtrace,
+    });
+    json_log::line(tracing::Level::ERROR, fields)
 }
 
 /// Blocks until the queued lines are written, or until the reader is stuck.
@@ -159,7 +182,8 @@ impl Queue {
         let notice = match (std::mem::take(&mut backlog.dropped), kind) {
             (0, _) => return line,
             (count, Lines::Messages) => {
-                format!("palisade: dropped {count} lines, because stderr was read too slowly")
+                let text = format!("palisade: dropped {count} lines, because stderr was read too slowly");
+                json_log::count_or(text, "dropped lines, because stderr was read too slowly", count)
             }
             (count, Lines::Audit) => {
                 serde_json::json!({ "message": "lines dropped", "count": count, "target": "audit" })
@@ -188,6 +212,27 @@ mod tests {
     use std::io::{BufRead, BufReader};
 
     use super::*;
+
+    /// Runs itself in another process, because the panic hook and the format are global.
+    #[test]
+    fn a_panic_is_one_line_of_json() {
+        const TEXT: &str = "two\n\"lines\"";
+        if std::env::var_os("PANIC_NOW").is_some() {
+            json_log::select(&["--log-format=json".into()]);
+            start_queue();
+            thread::spawn(|| panic!("{TEXT}")).join().unwrap_err();
+            return flush();
+        }
+        let mut own = std::process::Command::new(std::env::current_exe().unwrap());
+        let output = own
+            .arg("a_panic_is_one_line_of_json")
+            .envs([("PANIC_NOW", "1"), ("RUST_BACKTRACE", "1")])
+            .output()
+            .unwrap();
+        let line: serde_json::Value = serde_json::from_slice(&output.stderr).unwrap();
+        assert!(line["panic"] == TEXT && line["level"] == "ERROR" && line["backtrace"].is_string(), "{line}");
+        assert_eq!(output.stderr.lines().count(), 1);
+    }
 
     #[test]
     fn lines_are_dropped_while_nobody_reads_the_output() {

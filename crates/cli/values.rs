@@ -15,6 +15,9 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     if rest == "0" {
         return Ok(total);
     }
+    if rest.starts_with('-') {
+        return Err("it must not be negative".to_owned());
+    }
     let is_digit = |c: char| c.is_ascii_digit() || c == '.';
     loop {
         let (number, tail) = rest.split_at(rest.find(|c| !is_digit(c)).unwrap_or(rest.len()));
@@ -42,6 +45,9 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
 
 /// Parses a whole number such as 10000, 10,000 or 10_000.
 pub(crate) fn count<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
+    if text.trim().strip_prefix('-').is_some_and(|digits| digits.parse::<f64>().is_ok()) {
+        return Err("it must not be negative".to_owned());
+    }
     let groups: Vec<&str> = text.trim().split([',', '_']).collect();
     let is_grouped = groups.len() == 1
         || ((1..=3).contains(&groups[0].len()) && groups[1..].iter().all(|group| group.len() == 3));
@@ -83,11 +89,10 @@ pub(crate) fn count_in<T: TryFrom<u64>>(
     range: RangeInclusive<u64>,
 ) -> impl Fn(&str) -> Result<T, String> + Clone {
     move |text| {
-        let number: u64 = count(text)?;
-        if !range.contains(&number) {
-            return Err(format!("it must be between {} and {}", range.start(), range.end()));
-        }
-        fitting(number)
+        let outside = || format!("it must be between {} and {}", range.start(), range.end());
+        let number: u64 =
+            count(text).map_err(|why| if text.trim().parse::<i128>().is_ok() { outside() } else { why })?;
+        if range.contains(&number) { fitting(number) } else { Err(outside()) }
     }
 }
 
@@ -125,6 +130,21 @@ pub(crate) fn boolean(text: &str) -> Result<bool, String> {
 /// Removes the blanks around a value, such as an address.
 pub(crate) fn trimmed(text: &str) -> Result<String, String> {
     Ok(text.trim().to_owned())
+}
+
+/// Returns the addresses in a list. It can have the form of `--members`, whose names are dropped.
+pub(crate) fn without_names(lists: &[String]) -> Vec<String> {
+    let items = lists.iter().flat_map(|list| palisade_host::input::list_items(list));
+    items.map(|item| item.split_once('=').map_or(item, |(_, address)| address).to_owned()).collect()
+}
+
+/// Lets `--option -1` reach the option's parser. Otherwise clap reports an unknown option `-1`.
+pub(crate) fn allow_negative_numbers(command: Command) -> Command {
+    let allow = |arg: Arg| {
+        let is_option = arg.get_long().is_some() && arg.get_action().takes_values();
+        if is_option { arg.allow_negative_numbers(true) } else { arg }
+    };
+    command.mut_args(allow).mut_subcommands(allow_negative_numbers)
 }
 
 /// Parses a right. Blanks around the verb and the pattern don't count.

@@ -52,6 +52,13 @@ pub(crate) async fn check_reachable(globals: &Globals) -> Result<(), Failure> {
     Err(Failure::new(Exit::UNAVAILABLE, anyhow!(describe(problems, &span(globals.timeout)))))
 }
 
+/// Adds the client's latest failure to the reason why it has lost a lock. A healthy cluster may have refused its access token.
+pub(crate) fn with_connection_error(reason: &str, client: &Client) -> String {
+    client
+        .connection_error()
+        .map_or_else(|| reason.to_owned(), |error| format!("{reason} (last error: {error})"))
+}
+
 /// Opens one connection. An error of `None` means that the node didn't answer within `limit`.
 async fn probe(endpoint: &str, limit: Duration) -> Result<(), Option<io::Error>> {
     let began = Instant::now();

@@ -136,12 +136,12 @@ fn lines(output: Output, result: &v1::CheckResult) -> String {
         }
     }
     if !result.key_id.is_empty() {
-        first.push_str(&format!("    key {}", result.key_id));
+        first.push_str(&format!("    signing key {}", result.key_id));
     }
     if !result.client.is_empty() {
         first.push_str(&format!(", granted to {}", result.client));
     }
-    format!("{first}\n{}", columns::sentence(meaning.to_owned()))
+    format!("{}\n{}", columns::hanging(&first), columns::sentence(meaning.to_owned()))
 }
 
 #[cfg(test)]

@@ -51,7 +51,9 @@ pub(crate) fn run(globals: &Globals, command: &ConfigCommand, program: Command) 
     } else {
         arguments.line.clone()
     };
-    let line = std::iter::once(OsString::from("palisade")).chain(typed);
+    let line: Vec<_> = std::iter::once(OsString::from("palisade")).chain(typed).collect();
+    let is_serve = crate::compat::command_word(&line, &program) == "serve";
+    let program = if is_serve { super::serve::variables::without_unusable(program, &line) } else { program };
     // The options can also be shown for a command line without its required arguments.
     let program = program.ignore_errors(true);
     let matches = program.clone().try_get_matches_from(line);

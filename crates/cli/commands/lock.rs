@@ -85,7 +85,7 @@ pub(crate) struct LockArgs {
         help_heading = "Command"
     )]
     shell_text: Option<OsString>,
-    /// Command to run and its arguments, without a shell [default: hold the lock until Ctrl-C]
+    /// Command to run, without a shell [default: hold until Ctrl-C]
     #[arg(last = true, group = "job", value_name = "COMMAND")]
     pub(crate) command: Vec<OsString>,
 }

@@ -18,7 +18,7 @@ use crate::child::{
     CommandFiles, Ended, Hold, Kind, Launch, LockEnv, ProcessGroup, Program, Signals, asks_to_end,
 };
 use crate::cluster::client_config;
-use crate::cluster::endpoints::check_reachable;
+use crate::cluster::endpoints::{check_reachable, with_connection_error};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::job::{self, Claims, FenceError, Fences, Running, Unprotected};
@@ -150,17 +150,18 @@ pub(crate) async fn run(globals: &Globals, arguments: &ShardsArgs) -> Result<Exi
     if let Some(delay) = arguments.lock_delay {
         member = member.lock_delay(delay);
     }
+    let needing_group = |failure: Failure| failure.needing_locks_under(&format!("{group}/"));
     let joining = async {
         check_reachable(globals).await?;
         member.join().await.map_err(|error| Failure::new(Exit::FAILED, error))
     };
     let shards = tokio::select! {
-        shards = joining => shards?,
+        shards = joining => shards.map_err(needing_group)?,
         _ = signals.next_ending() => return Ok(Exit::OK),
     };
     let workers = Rc::new(workers);
     let member = Box::pin(be_member(shards, workers.clone(), &mut signals));
-    LocalSet::new().run_until(workers.fences.beside(&client, member)).await
+    LocalSet::new().run_until(workers.fences.beside(&client, member)).await.map_err(needing_group)
 }
 
 async fn be_member(mut shards: Shards, workers: Rc<Workers>, signals: &mut Signals) -> Result<Exit, Failure> {
@@ -222,7 +223,7 @@ impl Workers {
                 stalled = self.until_stalled(&name, &files) => stall.set(Some(stalled)),
             }
         };
-        let hold = Hold { lost: until_lost(&shard), is_held: || shard.check().is_ok(), stop };
+        let hold = Hold { lost: until_lost(&self.client, &shard), is_held: || shard.check().is_ok(), stop };
         match running.watch(&program, &mut signals, None, hold).await {
             Ok(ended) if ended.has_failed_to_execute => {
                 return Some(ended.exit).filter(|exit| *exit != Exit::LOST);
@@ -310,7 +311,7 @@ impl Workers {
         let held = [HeldSlot::of(shard.guard())];
         tokio::select! {
             biased;
-            reason = until_lost(shard) => anyhow::bail!("the shard is lost: {reason}"),
+            reason = until_lost(&self.client, shard) => anyhow::bail!("the shard is lost: {reason}"),
             () = shard.leaving() => anyhow::bail!("the shard is being handed over"),
             claimed = self.fences.claim(&self.client, &held, Unprotected::Fail) => Ok(claimed?),
         }
@@ -318,7 +319,9 @@ impl Workers {
 }
 
 /// Waits until a shard is lost, and returns the reason.
-async fn until_lost(shard: &Shard) -> String {
+async fn until_lost(client: &Client, shard: &Shard) -> String {
     shard.suspended().await;
-    shard.ensure_held().err().map_or_else(|| "its lease has ended".to_owned(), |lost| lost.to_string())
+    let reason =
+        shard.ensure_held().err().map_or_else(|| "its lease has ended".to_owned(), |lost| lost.to_string());
+    with_connection_error(&reason, client)
 }

@@ -14,7 +14,7 @@ use palisade_proto::v1::{self, lock_event::Kind, resync::Reason};
 use crate::args::{Format, Globals};
 use crate::cluster::endpoints::connect;
 use crate::display::terminal::stdout_closed;
-use crate::display::view;
+use crate::display::{columns, view};
 use crate::exit::Exit;
 use crate::failure::Failure;
 
@@ -93,7 +93,10 @@ pub(crate) async fn run(globals: &Globals, arguments: &WatchArgs) -> Result<Exit
         // `position` is `None` only before the first update, so this never skips one.
         let Some(position) = watch.position() else { continue };
         let lines = match globals.output {
-            Format::Table => text_lines(&update, globals.verbose > 0, position),
+            Format::Table => {
+                let lines = text_lines(&update, globals.verbose > 0, position);
+                lines.iter().map(|line| columns::hanging(line)).collect::<Vec<_>>()
+            }
             Format::Json => messages(update, position)
                 .filter_map(|event| {
                     crate::output::json_line(&v1::WatchResponse { event: Some(event) }).transpose()

@@ -9,7 +9,7 @@ use crate::args::Globals;
 use crate::cluster::client;
 use crate::display::group::{Group, Subject};
 use crate::display::repeat::{RepeatArgs, repeat};
-use crate::display::{runs, view};
+use crate::display::{columns, runs, view};
 use crate::exit::Exit;
 use crate::failure::Failure;
 
@@ -32,7 +32,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &WhoArgs) -> Result<Exit, 
             Subject::Lock(lock, group) => {
                 let job = runs::sentence(&runs::of_lock(&client, &name, &lock).await?);
                 let lines = [Some(view::lines(&lock)), job, group.as_ref().map(Group::summary)];
-                (lock, lines.into_iter().flatten().collect::<Vec<_>>().join("\n"), group)
+                (lock, columns::hanging(&lines.into_iter().flatten().collect::<Vec<_>>().join("\n")), group)
             }
         };
         let exit = if view::is_held(&lock) { Exit::OK } else { Exit::NO };

@@ -92,7 +92,7 @@ pub(crate) fn translate(words: &[OsString], program: &Command) -> Result<Vec<OsS
 }
 
 /// Returns the command as the user has typed it.
-fn command_word<'a>(words: &'a [OsString], program: &Command) -> &'a str {
+pub(crate) fn command_word<'a>(words: &'a [OsString], program: &Command) -> &'a str {
     let takes_value = |word: &str| {
         let is_named = |flag: &Arg| match word.strip_prefix("--") {
             Some(long) => flag.get_long() == Some(long),

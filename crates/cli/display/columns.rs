@@ -1,6 +1,7 @@
 //! Formats tables and wraps text to fit the width of the terminal.
 //!
-//! If a table is too wide, its long names are shortened first. If that isn't enough, its least important columns are dropped.
+//! If a table is too wide, its long names are shortened first. If that isn't enough, its least important columns are dropped,
+//! and a line below the table names them.
 //! Output that doesn't go to a terminal stays complete, so that `grep` finds everything.
 
 use super::terminal;
@@ -53,7 +54,14 @@ impl Columns {
                 rows.iter_mut().for_each(|row| drop(row.remove(at)));
             }
         }
-        table(&header, rows)
+        let hidden: Vec<_> = self.header.iter().copied().filter(|name| !header.contains(name)).collect();
+        match width.filter(|_| !hidden.is_empty()) {
+            Some(width) => {
+                let note = format!("(too narrow for {}; pipe to cat to see all)", hidden.join(", "));
+                format!("{}\n{}", table(&header, rows), wrapped(&note, width))
+            }
+            None => table(&header, rows),
+        }
     }
 }
 
@@ -112,6 +120,20 @@ fn prose<const N: usize>(
 pub(crate) fn sentence(text: String) -> String {
     let (indentation, words) = text.split_at(text.len() - text.trim_start_matches(' ').len());
     labeled(indentation, words)
+}
+
+/// Returns the lines, broken between words where the terminal needs it. A continuation is indented.
+pub(crate) fn hanging(text: &str) -> String {
+    const INDENT: &str = "    ";
+    let Some(width) = terminal::width() else { return text.to_owned() };
+    let hang = |line: &str| {
+        if visible_length(line) <= width {
+            return line.to_owned();
+        }
+        let pieces = wrapped(line, width.saturating_sub(INDENT.len()));
+        pieces.lines().map(str::trim).collect::<Vec<_>>().join(&format!("\n{INDENT}"))
+    };
+    text.lines().map(hang).collect::<Vec<_>>().join("\n")
 }
 
 /// Returns the label followed by the text. On a terminal, long text is wrapped, and indented by the width of the label.
@@ -173,6 +195,7 @@ mod tests {
             ["LOCK                  TOKEN             AGE", "orders/eur…t/shard-7  1800000000000034  12.4s",]
         );
         assert_eq!(fit(name, Some(36))[1], "orders/eu…/shard-7  1800000000000034");
+        assert_eq!(fit(name, Some(36))[2..].join(" "), "(too narrow for AGE; pipe to cat to see all)");
         assert_eq!(fit(name, Some(20))[1], "orders/eur…t/shard-7");
         assert_eq!(fit(name, Some(5))[1], name, "nothing is left to drop");
     }

@@ -2,6 +2,7 @@
 
 use palisade_client::{CallError, Client};
 use palisade_core::ids::WallTime;
+use palisade_host::{Clock, SystemClock};
 use palisade_proto::convert::ErrorName;
 use palisade_proto::convert::common::wall_time;
 use palisade_proto::v1;
@@ -66,6 +67,32 @@ pub(crate) async fn late_writes_of(client: &Client, lock: &str, output: Output) 
     };
     writes.retain(|write| write.lock == lock);
     Ok(late_writes(&writes, output))
+}
+
+/// Returns the late writes that resources have accepted in the last week, the latest first. It is empty if that is unknown.
+pub(crate) async fn recent_late_writes(client: &Client, prefix: &str) -> Vec<v1::AcceptedLateWrite> {
+    const WEEK_US: u64 = 7 * 86_400_000_000;
+    let since_us = SystemClock.wall_micros().saturating_sub(WEEK_US);
+    let request = v1::ListIncidentDetailsRequest { prefix: prefix.to_owned(), since_us, limit: 0 };
+    client
+        .list_incident_details(request)
+        .await
+        .map(|details| details.accepted_late_writes)
+        .unwrap_or_default()
+}
+
+/// Returns a sentence about the first of these writes.
+pub(crate) fn latest_late_write(writes: &[v1::AcceptedLateWrite]) -> Option<String> {
+    let (write, earlier) = writes.split_first()?;
+    let others = if earlier.is_empty() { "" } else { " It wasn't the only one." };
+    Some(format!(
+        "{} accepted a late write under {} with token {} after token {}, {} ago.{others}",
+        shown(&write.resource),
+        view::slot_name(&write.lock, write.slot),
+        write.token,
+        write.newer_token,
+        view::ago(write.last_at_us)
+    ))
 }
 
 fn late_writes(writes: &[v1::AcceptedLateWrite], output: Output) -> String {

@@ -3,6 +3,7 @@
 //! Clap wraps each line of a text at [`WIDTH`]. So write a paragraph as one line, and keep indented lines within that width.
 
 mod examples;
+pub(crate) mod hints;
 mod overview;
 
 use clap::Command;

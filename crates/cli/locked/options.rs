@@ -38,7 +38,7 @@ pub(crate) struct RunLockedArgs {
     ///
     /// If your resource doesn't check fencing tokens, set this to at least --kill-after. Otherwise, the next holder can start
     /// while the old command is still shutting down.
-    #[arg(long, value_name = "DURATION", value_parser = duration, hide_short_help = true)]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) lock_delay: Option<Duration>,
     /// Resources that check fencing tokens; the lock-delay ends early once all of them confirm that they reject this holder's
     /// token

@@ -15,6 +15,7 @@ use crate::bucket::Publication;
 use crate::child::{
     CommandFiles, Ended, Hold, Launch, LockEnv, ProcessGroup, Program, Signals, Terminal, stop_self,
 };
+use crate::cluster::endpoints::with_connection_error;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::job::{self, Claims, Fences, Unprotected};
@@ -122,7 +123,7 @@ impl Work<'_> {
         let held: Vec<_> = self.guards.guards().map(HeldSlot::of).collect();
         tokio::select! {
             biased;
-            reason = wait_until_lost(self.session, self.guards) => {
+            reason = wait_until_lost(self.client, self.session, self.guards) => {
                 say!("palisade: lost {} before the command started: {reason}", self.plan.display_names);
                 Err(Ended::with(Exit::LOST))
             }
@@ -141,7 +142,7 @@ impl Work<'_> {
         stop: Stop,
     ) -> Hold<impl Future<Output = String>, impl Fn() -> bool, Stop> {
         Hold {
-            lost: wait_until_lost(self.session, self.guards),
+            lost: wait_until_lost(self.client, self.session, self.guards),
             is_held: || self.guards.check().is_ok(),
             stop,
         }
@@ -178,7 +179,7 @@ impl Work<'_> {
         if !self.globals.quiet {
             say!("palisade: holding {names} until you press Ctrl-C");
         }
-        let mut lost = std::pin::pin!(wait_until_lost(self.session, self.guards));
+        let mut lost = std::pin::pin!(wait_until_lost(self.client, self.session, self.guards));
         loop {
             tokio::select! {
                 biased;
@@ -251,7 +252,7 @@ pub(super) fn not_started(error: impl std::fmt::Display) -> Ended {
 }
 
 /// Waits until the command must stop, and returns the reason: the cluster ended a hold, or the local lease has ended.
-async fn wait_until_lost(session: &Session, guards: &GuardSet) -> String {
+async fn wait_until_lost(client: &Client, session: &Session, guards: &GuardSet) -> String {
     loop {
         let state = match guards.remaining() {
             None => lost_state(guards),
@@ -270,7 +271,8 @@ async fn wait_until_lost(session: &Session, guards: &GuardSet) -> String {
             }
         };
         let pause = guards.guards().find_map(|guard| guard.ensure_held().err()?.pause);
-        return pause.map_or_else(|| reason.clone(), |pause| format!("{reason} ({pause})"));
+        return pause
+            .map_or_else(|| with_connection_error(&reason, client), |pause| format!("{reason} ({pause})"));
     }
 }
 

@@ -39,4 +39,14 @@ async fn a_node_on_loopback_names_its_own_mistake() {
     assert_eq!(problem.node, "n4");
     let addresses = format!("{}, but its cluster includes 192.0.2.2:7171", node.peer_address());
     assert!(problem.text.contains(&addresses), "{}", problem.text);
+    let problem = eventually("the node reports its client port", async || {
+        let problems = client.status(false).await.ok()?.problems;
+        problems.into_iter().find(|problem| problem.code == "client_address")
+    })
+    .await;
+    assert!(
+        problem.text.contains(&format!("loopback address {}", node.client_address())),
+        "{}",
+        problem.text
+    );
 }

@@ -7,6 +7,8 @@ mod data_directory;
 mod joining;
 mod loopback;
 mod lost_quorum;
+mod mistakes;
+mod serve_options;
 mod settings;
 mod status;
 mod voters;

@@ -71,3 +71,16 @@ async fn tables_fit_the_terminal_and_are_complete_in_a_pipe() {
     assert!(shown.contains(&name) && shown.contains("QUEUE"), "{shown}");
     client.close().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn narrow_terminals_break_no_word_and_name_the_hidden_columns() {
+    let live = Live::start(1).await;
+    let script = "$palisade -q lock orders/shard-7 --once monday -- sh -c \"$palisade who orders/shard-7; $palisade check\"; \
+                  $palisade watch orders/shard-7 --from 0 --count 2; $palisade history orders/shard-7";
+    let shown = Terminal::script(&live, &format!("export NO_COLOR=1; {script}")).output().await;
+    assert!(
+        shown.contains("held by") && shown.contains("CURRENT") && shown.contains("(too narrow for TOKEN"),
+        "{shown}"
+    );
+    assert!(shown.lines().all(|line| line.trim_end().chars().count() <= usize::from(COLUMNS)), "{shown}");
+}

@@ -5,6 +5,7 @@
 mod admin;
 mod bench;
 mod blocked_output;
+mod causes;
 mod conform;
 mod demo;
 mod display;

@@ -48,7 +48,9 @@ fn help_groups_the_commands_and_hides_rare_options() {
     ];
     assert!(order.map(position).is_sorted(), "{program}");
     let (short, long) = (help(&["lock", "-h"]), help(&["lock", "--help"]));
-    for (option, is_common) in [("--wait", true), ("--nonblock", true), ("--kill-after", false)] {
+    for (option, is_common) in
+        [("--wait", true), ("--nonblock", true), ("--lock-delay", true), ("--kill-after", false)]
+    {
         assert_eq!(
             short.contains(&format!("{option} ")) || short.contains(&format!("{option}\n")),
             is_common,

@@ -39,6 +39,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &BenchArgs) -> Result<Exit
     let mut fleet = Fleet::new(globals)?;
     let mut operator = Operator::new(globals)?;
     let measured = LocalSet::new().run_until(measure_all(&mut report, &mut fleet, &mut operator)).await;
+    let measured = measured.map_err(|failure| failure.needing_locks_under("bench/"));
     fleet.shrink(0, &mut operator).await;
     report.sessions = fleet.endings;
     report.interrupted = operator.finish();

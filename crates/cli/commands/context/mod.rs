@@ -121,8 +121,13 @@ pub(super) fn overriding_variable() -> Option<&'static str> {
 
 fn create(globals: &Globals, arguments: &NewArgs) -> anyhow::Result<()> {
     ensure!(!globals.endpoints.is_empty(), "the context needs the addresses of the nodes: pass --endpoints");
-    let mut context =
-        root_context(&files::read_key(&arguments.key)?, input::addresses(&globals.endpoints, true));
+    if globals.endpoints.iter().any(|endpoint| endpoint.contains('=')) {
+        say!(
+            "palisade: warning: --members lists peer ports, but --endpoints needs the client ports (--listen, 7170 by default)"
+        );
+    }
+    let endpoints = input::addresses(&crate::values::without_names(&globals.endpoints), true);
+    let mut context = root_context(&files::read_key(&arguments.key)?, endpoints);
     if let Some(file) = &arguments.authority {
         let pem = files::read_text(file).with_context(|| format!("could not read {}", file.display()))?;
         if has_private_key(&pem) {

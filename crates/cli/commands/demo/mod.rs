@@ -26,7 +26,7 @@ use anyhow::{Context, anyhow, bail};
 use clap::{Args, ValueEnum};
 use palisade_client::{Client, ClientConfig};
 use palisade_core::ids::LockName;
-use palisade_server::{Node, Timing};
+use palisade_server::Node;
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::leader::wait_for_leader;
@@ -50,12 +50,6 @@ const TTL_MAX: Duration = Duration::from_secs(60);
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 /// How long the cluster may take to elect a leader on a busy machine.
 const LEADER_WAIT: Duration = Duration::from_secs(60);
-/// No node fails in the demo, and all three share one thread. With the default timers, a busy machine would make them start elections.
-const TIMING: Timing = Timing {
-    heartbeat: Duration::from_millis(200),
-    election_min: Duration::from_millis(1_000),
-    election_max: Duration::from_millis(1_500),
-};
 /// Columns of the output if the width of the terminal is unknown.
 const DEFAULT_WIDTH: usize = 100;
 
@@ -202,7 +196,7 @@ impl Demo<'_> {
         let started = start_nodes(
             "demo",
             &addresses,
-            LocalOptions { data_dir: None, is_insecure: self.is_insecure, id: None, timing: TIMING },
+            LocalOptions { data_dir: None, is_insecure: self.is_insecure, id: None },
         )
         .await;
         let (nodes, context) = started.map_err(|failure| anyhow!("{failure}"))?;

@@ -14,7 +14,6 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::Args;
-use palisade_server::Timing;
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::context::DevContext;
@@ -47,12 +46,8 @@ pub(crate) struct DevArgs {
 }
 
 pub(crate) async fn run(arguments: &DevArgs) -> Result<Exit, Failure> {
-    let options = LocalOptions {
-        data_dir: arguments.data_dir.as_deref(),
-        is_insecure: arguments.insecure,
-        id: None,
-        timing: Timing::default(),
-    };
+    let options =
+        LocalOptions { data_dir: arguments.data_dir.as_deref(), is_insecure: arguments.insecure, id: None };
     if !arguments.command.is_empty() {
         return private::run(&arguments.command, options).await;
     }

@@ -15,6 +15,13 @@ use crate::commands::context::root_context;
 use crate::exit::Exit;
 use crate::failure::Failure;
 
+/// The nodes share one thread, so none can fail alone. With the default timers, a busy machine would cost them their quorum.
+const TIMING: Timing = Timing {
+    heartbeat: Duration::from_millis(200),
+    election_min: Duration::from_millis(1_000),
+    election_max: Duration::from_millis(1_500),
+};
+
 /// The options of a cluster in this process.
 #[derive(Clone, Copy)]
 pub(crate) struct LocalOptions<'a> {
@@ -23,7 +30,6 @@ pub(crate) struct LocalOptions<'a> {
     pub(crate) is_insecure: bool,
     /// With `None`, a new cluster gets a random ID.
     pub(crate) id: Option<ClusterId>,
-    pub(crate) timing: Timing,
 }
 
 /// Starts a cluster in this process, and waits until all nodes are ready. Returns them with a context that may do everything.
@@ -32,7 +38,7 @@ pub(crate) struct LocalOptions<'a> {
 pub(crate) async fn start_nodes(
     cluster: &str,
     addresses: &[(String, String)],
-    LocalOptions { data_dir, is_insecure, id, timing }: LocalOptions<'_>,
+    LocalOptions { data_dir, is_insecure, id }: LocalOptions<'_>,
 ) -> Result<(Vec<Node>, Context), Failure> {
     let cluster = ClusterName::new(cluster).context("invalid cluster name")?;
     let mut members = Vec::new();
@@ -52,7 +58,8 @@ pub(crate) async fn start_nodes(
         (config.key, config.insecure) = (Some(key.clone()), is_insecure);
         // Without TLS and access tokens, only the host name tells the developer's programs from a web page.
         config.refuses_public_names = is_insecure;
-        config.timing = timing;
+        config.timing = TIMING;
+        config.is_in_one_process = true;
         config.commit = env!("BUILD_COMMIT");
         if let Some(directory) = data_dir {
             config.storage = Storage::Disk { directory: directory.join(member.name.as_str()), engine: None };

@@ -8,7 +8,7 @@ use std::path::Path;
 use anyhow::Context as _;
 use palisade_client::Context;
 use palisade_server::Node;
-use rustix::process::{Pid, Signal};
+use rustix::process::{Pid, Resource, Signal, getrlimit, setrlimit};
 use tokio::process::{Child, Command};
 
 use super::nodes::{LocalOptions, first_failure, start_nodes};
@@ -23,14 +23,18 @@ use crate::{files, test_cluster, variables};
 const ATTEMPTS: usize = 5;
 
 pub(super) async fn run(command: &[OsString], options: LocalOptions<'_>) -> Result<Exit, Failure> {
+    // The nodes derive their limit of connections from that of open files when they start.
+    let open_files = getrlimit(Resource::Nofile);
+    let _ = palisade_host::raise_open_files_max();
     let (mut nodes, context) = start(options).await?;
     let mut signals = Signals::catch()?;
     let folder = files::temporary_folder(tempfile::Builder::new().prefix("palisade-dev-"))?;
     let file = folder.path().join("context.json");
     context.write(&file).context("could not write the context")?;
     let notes = Notes::create_in(folder.path()).context("could not create a file for the clients' notes")?;
+    // The command must inherit the original limits, and not those of the nodes.
+    setrlimit(Resource::Nofile, open_files).context("could not restore the limit of open files")?;
     let mut child = spawn(command, &file, &notes)?;
-    // The command must not inherit the limits that this changes.
     crate::commands::serve::prepare_process();
     loop {
         tokio::select! {

@@ -2,21 +2,27 @@
 
 mod cut_links;
 
-use palisade_client::CallError;
+use std::time::Duration;
+
+use palisade_client::{CallError, Client};
 use palisade_proto::v1::get_status_response::State;
 use palisade_proto::v1::node::Role;
 use palisade_proto::v1::problem::{Severity, Topic};
 use palisade_proto::v1::{GetStatusResponse, Problem};
 use serde_json::json;
+use tokio::time::timeout;
 
 use super::status;
 use super::status::Scope;
 use crate::args::Globals;
 use crate::cluster::endpoints::connect;
-use crate::display::columns;
+use crate::display::{columns, incident_details};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::{Output, Tone};
+
+/// The cluster may lose its leader after the status, and the other findings must not wait for the next one.
+const LATE_WRITES_WAIT: Duration = Duration::from_secs(2);
 
 pub(crate) const HELP: &str = "\
 Checks members, versions, disks, limits, clocks, keys and your context's endpoints, without changing anything. See \
@@ -25,7 +31,8 @@ docs/operate/doctor.md for an explanation of each problem.
 Exit codes: 0 no problems or only warnings, 1 a check failed, 3 no response in time.";
 
 pub(crate) async fn run(globals: &Globals) -> Result<Exit, Failure> {
-    let mut status = status::of_cluster(globals, &connect(globals).await?).await?;
+    let client = connect(globals).await?;
+    let mut status = status::of_cluster(globals, &client).await?;
     // A node that isn't a member yet knows no other nodes to compare the context with.
     if status.voters > 0 {
         // Both wait for the same nodes that are down.
@@ -38,9 +45,24 @@ pub(crate) async fn run(globals: &Globals) -> Result<Exit, Failure> {
         }
         cut_links::correct(&mut status, &own_views);
     }
+    if status.serving {
+        status.problems.extend(late_write_problem(&client).await);
+    }
     let document = || json!({ "state": status.state(), "problems": status.problems });
     Output::new(globals).report("palisade.doctor/1", |output| lines(output, &status), document)?;
     Ok(if status.problems.iter().any(is_failure) { Exit::NO } else { Exit::OK })
+}
+
+/// The nodes leave this out of their status, because it names a lock that not every caller may observe.
+async fn late_write_problem(client: &Client) -> Option<Problem> {
+    let writes = timeout(LATE_WRITES_WAIT, incident_details::recent_late_writes(client, "")).await.ok()?;
+    Some(Problem {
+        code: "late_write".to_owned(),
+        severity: Severity::Warning.into(),
+        text: incident_details::latest_late_write(&writes)?,
+        fix: "Old data may have replaced newer data. Check your data, and run: palisade incidents".to_owned(),
+        ..Problem::default()
+    })
 }
 
 fn is_failure(problem: &Problem) -> bool {
@@ -75,10 +97,10 @@ fn endpoint_problem(
                 fix,
             )
         }
-        (Err(_), None) => (
+        (Err(error), None) => (
             "endpoint_unknown",
             Severity::Warning,
-            "is no member's address and returned no status".to_owned(),
+            format!("is no member's address and returned no status ({error})"),
             FIX_CONTEXT,
         ),
     };

@@ -20,9 +20,9 @@ const ENDING_SIGNALS: [SignalNumber; 4] =
     [SignalNumber::TERM, SignalNumber::INT, SignalNumber::HUP, SignalNumber::QUIT];
 /// Columns and rows of a terminal that doesn't report its size.
 const DEFAULT_SIZE: (usize, usize) = (80, 24);
-/// Lines of the screen that are always reserved: the header of the table, two blank lines, the number of hidden locks, and the
-/// last line, which explains the keys.
-const OTHER_LINES: usize = 5;
+/// Lines of the screen that are always reserved: the header of the table, two blank lines, the number of hidden locks, up to
+/// two for the hidden columns, and the last line, which explains the keys.
+const OTHER_LINES: usize = 7;
 
 /// What the user has chosen to see, and the latest state.
 struct View {

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use super::status;
 use crate::args::{Format, Globals, duration};
 use crate::cluster::endpoints::connect;
+use crate::display::incident_details;
 use crate::display::repeat::{RepeatArgs, repeat};
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -56,6 +57,7 @@ struct Snapshot {
     locks: v1::ListLocksResponse,
     sessions: v1::ListSessionsResponse,
     rejections: v1::ListRejectionsResponse,
+    accepted_late_writes: Vec<v1::AcceptedLateWrite>,
     /// Rate of committed log entries since the previous snapshot. `None` for the first one.
     #[serde(skip)]
     entries_per_second: Option<f64>,
@@ -98,11 +100,12 @@ impl Source<'_> {
             ..v1::ListRejectionsRequest::default()
         };
         let rejections = self.client.list_rejections(request).await?;
+        let accepted_late_writes = incident_details::recent_late_writes(self.client, prefix).await;
         let (now, committed) = (Instant::now(), status::committed(&status));
         let previous = self.previous.replace((now, committed));
         let entries_per_second = previous.map(|(then, earlier)| {
             committed.saturating_sub(earlier) as f64 / now.duration_since(then).as_secs_f64().max(0.001)
         });
-        Ok(Snapshot { status, locks, sessions, rejections, entries_per_second })
+        Ok(Snapshot { status, locks, sessions, rejections, accepted_late_writes, entries_per_second })
     }
 }

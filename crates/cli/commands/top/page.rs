@@ -6,8 +6,8 @@ use super::super::status::sentence;
 use super::Snapshot;
 use crate::display::columns::Columns;
 use crate::display::names::shown;
-use crate::display::{columns, view};
-use crate::output::Output;
+use crate::display::{columns, incident_details, view};
+use crate::output::{Output, Tone};
 
 /// PAUSE is the longest pause of the holder's process. LEFT is the least time that was left of its local lease when it sent
 /// a keepalive.
@@ -27,10 +27,15 @@ pub(super) fn all(output: Output, snapshot: &Snapshot, limit: usize) -> String {
     format!("{}\n\n{locks}{}", summary(output, snapshot), rejected(&snapshot.rejections.rejections))
 }
 
-/// Returns the state of the cluster in a sentence.
+/// Returns the state of the cluster in a sentence, and another one if a resource has accepted a late write.
 pub(super) fn summary(output: Output, snapshot: &Snapshot) -> String {
     let rate = snapshot.entries_per_second.map_or(String::new(), |rate| format!(", {rate:.0} entries/s"));
-    columns::sentence(format!("{}{rate}", sentence(output, &snapshot.status)))
+    let state = columns::sentence(format!("{}{rate}", sentence(output, &snapshot.status)));
+    let Some(write) = incident_details::latest_late_write(&snapshot.accepted_late_writes) else {
+        return state;
+    };
+    let warning = format!("{}: {write} See: palisade incidents", output.paint(Tone::Bad, "LATE WRITE"));
+    format!("{state}\n{}", columns::sentence(warning))
 }
 
 /// Returns a table of at most `limit` locks, the longest queue first. The first `skipped` locks are left out.
@@ -154,6 +159,7 @@ mod tests {
         let idle = v1::Lock { name: "idle".into(), ..v1::Lock::default() };
         let session = v1::Session { session: 7, ttl_ms: 10_000, ..v1::Session::default() };
         let snapshot = Snapshot {
+            accepted_late_writes: Vec::new(),
             status: v1::GetStatusResponse {
                 state: v1::get_status_response::State::Healthy.into(),
                 ..v1::GetStatusResponse::default()

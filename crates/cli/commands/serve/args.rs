@@ -1,4 +1,4 @@
-//! `palisade serve`: runs one node until a signal stops it or it fails.
+//! The options of `palisade serve`, and the node's configuration that follows from them.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -7,18 +7,15 @@ use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use palisade_core::ids::{ClusterName, NodeName};
 use palisade_core::limits::TOKEN_BASE_MAX;
-use palisade_host::Host;
 use palisade_host::input::list_items;
 use palisade_server::{
-    ApiLimits, EngineKind, InitialMember, KeySource, Node, RejectionLimits, ServerConfig, Storage, Timing,
-    WatchLimits, keep_running,
+    ApiLimits, EngineKind, InitialMember, KeySource, RejectionLimits, ServerConfig, Storage, Timing,
+    WatchLimits,
 };
-use tokio::signal::unix::{SignalKind, signal};
 
-use crate::exit::Exit;
-use crate::failure::Failure;
 use crate::files;
-use crate::values::{Count, CountParser, boolean, bytes, count, duration, trimmed};
+use crate::json_log::{self, LogFormat};
+use crate::values::{Count, CountParser, boolean, bytes, count, duration, trimmed, without_names};
 
 /// Arguments of `palisade serve`.
 #[derive(Debug, Args)]
@@ -51,11 +48,11 @@ pub(crate) struct ServeArgs {
     #[arg(long, env = "PALISADE_PEER_ADVERTISE", value_parser = trimmed, hide_short_help = true)]
     pub(crate) peer_advertise: Option<String>,
     /// Promote a learner to replace a voter that has been unreachable for this long (at least 3s)
-    #[arg(long, value_parser = duration, default_value = "10m", hide_short_help = true, help_heading = "Timing")]
+    #[arg(long, env = "PALISADE_REPLACE_AFTER", value_parser = duration, default_value = "10m", hide_short_help = true, help_heading = "Timing")]
     pub(crate) replace_after: Duration,
     /// Start a new cluster's fencing tokens above this value; needed only if an earlier cluster's clock was ahead [default: the
     /// Unix time in microseconds]
-    #[arg(long, value_name = "TOKEN", value_parser = crate::values::count_in::<u64>(0..=TOKEN_BASE_MAX - 1), hide_short_help = true)]
+    #[arg(long, env = "PALISADE_TOKENS_ABOVE", value_name = "TOKEN", value_parser = crate::values::count_in::<u64>(0..=TOKEN_BASE_MAX - 1), hide_short_help = true)]
     pub(crate) tokens_above: Option<u64>,
     /// Additional address for metrics and health checks
     #[arg(long, env = "PALISADE_METRICS_LISTEN", value_parser = trimmed, hide_short_help = true)]
@@ -100,15 +97,18 @@ pub(crate) struct ServeArgs {
     /// Log each change and each refused request to stderr as a line of JSON
     #[arg(long, env = "PALISADE_AUDIT", value_parser = boolean, hide_short_help = true)]
     pub(crate) audit: bool,
+    /// Format of the log on stderr: text, or json for one object per line
+    #[arg(long, env = "PALISADE_LOG_FORMAT", value_name = "FORMAT", value_parser = json_log::format, default_value = "text", hide_short_help = true)]
+    log_format: LogFormat,
     /// Interval between leader heartbeats (at most 1s)
-    #[arg(long, value_parser = duration, default_value = "75ms", hide_short_help = true, help_heading = "Timing")]
+    #[arg(long, env = "PALISADE_HEARTBEAT", value_parser = duration, default_value = "75ms", hide_short_help = true, help_heading = "Timing")]
     pub(crate) heartbeat: Duration,
     /// Minimum random wait before an election, counted from the end of an unresponsive leader's lease
-    #[arg(long, value_parser = duration, default_value = "150ms", hide_short_help = true, help_heading = "Timing")]
+    #[arg(long, env = "PALISADE_ELECTION_MIN", value_parser = duration, default_value = "150ms", hide_short_help = true, help_heading = "Timing")]
     pub(crate) election_min: Duration,
     /// Maximum random wait before an election, and the length of the leader's lease (at most 10s); failover completes within
     /// about twice this time
-    #[arg(long, value_parser = duration, default_value = "300ms", hide_short_help = true, help_heading = "Timing")]
+    #[arg(long, env = "PALISADE_ELECTION_MAX", value_parser = duration, default_value = "300ms", hide_short_help = true, help_heading = "Timing")]
     pub(crate) election_max: Duration,
     /// Raise the cluster version once all nodes have supported a newer one for this long
     #[arg(long, env = "PALISADE_UPGRADE_AFTER", value_parser = duration, default_value = "1h", hide_short_help = true, help_heading = "Timing")]
@@ -117,21 +117,21 @@ pub(crate) struct ServeArgs {
     #[arg(long, env = "PALISADE_STORAGE", hide_short_help = true, help_heading = "Storage")]
     pub(crate) storage: Option<EngineKind>,
     /// Number of log entries between snapshots; the default is lowered for large entries, but an explicit value isn't
-    #[arg(long, default_value = "500000", value_parser = CountParser, hide_short_help = true, help_heading = "Storage")]
+    #[arg(long, env = "PALISADE_SNAPSHOT_COUNT", default_value = "500000", value_parser = CountParser, hide_short_help = true, help_heading = "Storage")]
     pub(crate) snapshot_count: Count,
     /// Number of log entries to keep from before the latest snapshot, so that slow followers can catch up; the default is lowered for
     /// large entries, but an explicit value isn't
-    #[arg(long, default_value = "200000", value_parser = CountParser, hide_short_help = true, help_heading = "Storage")]
+    #[arg(long, env = "PALISADE_SNAPSHOT_CATCHUP_ENTRIES", default_value = "200000", value_parser = CountParser, hide_short_help = true, help_heading = "Storage")]
     pub(crate) snapshot_catchup_entries: Count,
     /// Maximum number of watches, including token floor watches; additional ones fail with LIMIT_REACHED
-    #[arg(long, default_value_t = WatchLimits::default().streams_max, value_parser = count::<usize>, hide_short_help = true, help_heading = "Watching")]
+    #[arg(long, env = "PALISADE_WATCHES_MAX", default_value_t = WatchLimits::default().streams_max, value_parser = count::<usize>, hide_short_help = true, help_heading = "Watching")]
     pub(crate) watches_max: usize,
     /// Number of events (about 300 bytes each) to keep for watchers that reconnect; a watcher that is further behind receives a
     /// snapshot
-    #[arg(long, default_value_t = WatchLimits::default().history_max, value_parser = count::<usize>, hide_short_help = true, help_heading = "Watching")]
+    #[arg(long, env = "PALISADE_WATCH_HISTORY", default_value_t = WatchLimits::default().history_max, value_parser = count::<usize>, hide_short_help = true, help_heading = "Watching")]
     pub(crate) watch_history: usize,
     /// Maximum number of undelivered events per watcher; exceeding it ends the watch with WATCH_TOO_SLOW
-    #[arg(long, default_value_t = WatchLimits::default().buffer_max, value_parser = count::<usize>, hide_short_help = true, help_heading = "Watching")]
+    #[arg(long, env = "PALISADE_WATCH_BUFFER", default_value_t = WatchLimits::default().buffer_max, value_parser = count::<usize>, hide_short_help = true, help_heading = "Watching")]
     pub(crate) watch_buffer: usize,
     #[command(flatten)]
     pub(crate) limits: LimitArgs,
@@ -218,12 +218,10 @@ impl LimitArgs {
 }
 
 impl ServeArgs {
-    fn config(&self) -> ServerConfig {
-        let items =
-            |list: &[String]| list.iter().flat_map(|text| list_items(text)).map(str::to_owned).collect();
+    pub(super) fn config(&self) -> ServerConfig {
         let mut config = ServerConfig::new(self.name.clone(), self.cluster.clone(), self.members.concat());
         config.commit = env!("BUILD_COMMIT");
-        config.join = items(&self.join);
+        config.join = without_names(&self.join);
         config.peer_advertise = self.peer_advertise.clone();
         config.replace_after = self.replace_after;
         config.tokens_above = self.tokens_above.unwrap_or(0);
@@ -236,7 +234,8 @@ impl ServeArgs {
         config.key = self.key.clone().map(KeySource::File);
         config.tls = self.tls.clone();
         config.peer_tls = self.peer_tls.clone();
-        config.tls_names = items(&self.tls_names);
+        config.tls_names =
+            self.tls_names.iter().flat_map(|text| list_items(text)).map(str::to_owned).collect();
         config.timing = Timing {
             heartbeat: self.heartbeat,
             election_min: self.election_min,
@@ -255,85 +254,6 @@ impl ServeArgs {
         config.rejections = self.limits.rejections();
         config
     }
-}
-
-/// Disables core dumps and raises the limit of open files. Call this before the node reads the cluster key.
-pub(crate) fn prepare_process() {
-    if let Err(error) = palisade_host::disable_core_dumps() {
-        tracing::warn!(%error, "could not disable core dumps, so they can contain the cluster key");
-    }
-    if let Err(error) = palisade_host::raise_open_files_max() {
-        tracing::info!(%error, "could not raise the limit of open files");
-    }
-}
-
-/// Disables transparent huge pages (2 MB). The allocations of a node are small, so with huge pages a third of its memory would be
-/// wasted.
-fn disable_huge_pages() {
-    #[cfg(target_os = "linux")]
-    if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
-        tracing::debug!(%error, "could not disable huge pages, so this node needs more memory");
-    }
-}
-
-/// Keeps the node running after SIGHUP, which hooks send to servers after they rotate a log or renew a certificate. systemd would
-/// take that death for a clean exit, and leave the node stopped. On a terminal, the signal still ends the node.
-fn survive_hangups() -> std::io::Result<()> {
-    // Check now, because a terminal is already gone when its SIGHUP arrives.
-    if std::fs::File::open("/dev/tty").is_ok() {
-        return Ok(());
-    }
-    let mut hangups = signal(SignalKind::hangup())?;
-    tokio::spawn(async move {
-        while hangups.recv().await.is_some() {
-            tracing::info!("ignored SIGHUP; the node reloads its key and certificates automatically");
-        }
-    });
-    Ok(())
-}
-
-pub(crate) async fn run(arguments: &ServeArgs) -> Result<Exit, Failure> {
-    survive_hangups()?;
-    disable_huge_pages();
-    let config = arguments.config();
-    if config.join.is_empty() && matches!(&config.members[..], [only] if only.name == arguments.name) {
-        tracing::warn!("this cluster has only one node, so all locks are lost if this node is lost");
-    }
-    if arguments.insecure {
-        tracing::warn!(
-            "--insecure turns off TLS and access tokens, so everyone who can reach this node controls the cluster"
-        );
-    }
-    let node = Node::start(config, Host::system()).await?;
-    tracing::info!(
-        node = %arguments.name,
-        id = node.id().0,
-        clients = %node.client_address(),
-        peers = %node.peer_address(),
-        data = %arguments.data_dir.display(),
-        version = env!("CARGO_PKG_VERSION"),
-        commit = env!("BUILD_COMMIT"),
-        "started the node"
-    );
-    run_until_signal(node).await
-}
-
-/// Runs the node until SIGTERM or SIGINT. Returns an error if the node fails.
-async fn run_until_signal(node: Node) -> Result<Exit, Failure> {
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let stop = async {
-        tokio::select! {
-            _ = terminate.recv() => "SIGTERM",
-            _ = interrupt.recv() => "SIGINT",
-        }
-    };
-    // `keep_running` restarts the node within this process if the Raft code panics. Any other failure ends the process
-    // without flushing the log, because the state of the log is then unknown. The next start recovers the log from the disk.
-    let (node, signal) = keep_running(node, stop).await?;
-    // `join!` polls `node.stop()` first. So the node already reports that it isn't ready when the log line appears.
-    tokio::join!(node.stop(), async { tracing::info!(signal, "stopping the node") });
-    Ok(Exit::OK)
 }
 
 /// One value of `--members`.

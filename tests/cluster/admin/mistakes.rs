@@ -1,0 +1,143 @@
+//! Makes the mistakes of a first deployment. The node's log, `doctor` or the command must name the real cause.
+
+use std::fs;
+use std::time::Duration;
+
+use palisade_client::Context;
+use palisade_host::{Host, SystemEntropy};
+use palisade_server::ClusterKey;
+use palisade_testkit::live::{Live, WAIT_TIMEOUT, eventually, program};
+use palisade_testkit::process::{Process, serve_with};
+
+/// Starts a node of the prepared cluster by hand, with the addresses of the node `place`. `how` is `--members` or `--join`.
+fn start_at(live: &Live, node: usize, place: usize, how: String, more: &[&str]) -> Process {
+    let (cluster, at) = (&live.cluster, &live.cluster.nodes()[place]);
+    let addresses = (at.client_address.clone(), at.peer_address.clone());
+    let mut words =
+        serve_with(&program(), &cluster.nodes()[node].name, how, &addresses, &cluster.data_directory(node));
+    words.extend(more.iter().map(|&word| word.to_owned()));
+    let mut process = Process::new(cluster.directory().join(format!("by-hand-{node}.log")));
+    process.start(&words).unwrap();
+    process
+}
+
+fn key_option(live: &Live) -> String {
+    format!("--key={}", live.cluster.key_file().display())
+}
+
+fn join(live: &Live, node: usize) -> String {
+    format!("--join={}", live.cluster.nodes()[node].peer_address)
+}
+
+async fn logs(process: &Process, text: &str) -> String {
+    eventually(text, async || process.log().lines().find(|line| line.contains(text)).map(str::to_owned)).await
+}
+
+/// Returns what a command prints, on both streams.
+fn run(live: &Live, context: &Context, arguments: &str) -> String {
+    let output = live.palisade_as(&live.save(context)).args(arguments.split(' ')).output().unwrap();
+    String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+}
+
+async fn doctor_says(live: &Live, context: &Context, text: &str) {
+    eventually(text, async || run(live, context, "doctor").contains(text).then_some(())).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn mixed_up_ports_are_named_with_and_without_tls() {
+    for is_secure in [true, false] {
+        let mut live = if is_secure { Live::start(1).await } else { Live::start_insecure(1, &[]).await };
+        let (new, key) = (live.add_node(), key_option(&live));
+        let options = if is_secure { vec![key.as_str()] } else { vec![key.as_str(), "--insecure"] };
+        let node = start_at(&live, new, new, format!("--join={}", live.address(0)), &options);
+        let line = logs(&node, "it is a client port").await;
+        assert!(line.contains("WARN") && !line.contains("create a new one"), "{line}");
+
+        let endpoints = vec![live.cluster.nodes()[0].peer_address.clone()];
+        let said = run(&live, &Context { endpoints, ..live.root_context() }, "status");
+        assert!(said.contains("it is a peer port"), "{said}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wrong_key_is_told_from_an_outdated_one() {
+    let mut live = Live::prepare(1);
+    let (outdated, mut current) = (live.cluster.key(), live.cluster.key());
+    (0..3).for_each(|_| current.rotate(&SystemEntropy));
+    fs::remove_file(live.cluster.key_file()).unwrap();
+    current.create(&live.cluster.key_file()).unwrap();
+    live.cluster.start_all().unwrap();
+    for (key, cause) in
+        [(outdated, "before a key rotation"), (ClusterKey::generate(&Host::system()), "of another cluster")]
+    {
+        let new = live.add_node();
+        let file = live.cluster.directory().join(format!("{new}.key"));
+        key.create(&file).unwrap();
+        let node = start_at(&live, new, new, join(&live, 0), &[&format!("--key={}", file.display())]);
+        let line = logs(&node, cause).await;
+        assert!(line.contains(&key.key_ids()[0]) && line.contains(&current.key_ids()[0]), "{line}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_voter_that_returns_without_tls_is_named_on_both_sides() {
+    let mut live = Live::start(3).await;
+    live.cluster.kill(2);
+    let node = start_at(&live, 2, 2, join(&live, 0), &[&key_option(&live), "--insecure"]);
+    logs(&node, "it uses TLS, but the calling node runs with --insecure").await;
+    let context = Context { endpoints: vec![live.address(0).to_owned()], ..live.root_context() };
+    doctor_says(&live, &context, "but it runs without TLS").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_majority_at_new_addresses_is_named() {
+    let mut live = Live::start(3).await;
+    live.cluster.kill_all();
+    let places = [live.add_node(), live.add_node()];
+    let nodes = [0, 1].map(|node| {
+        start_at(&live, node, places[node], join(&live, places[1 - node]), &[&key_option(&live)])
+    });
+    let peer = |node: usize| &live.cluster.nodes()[node].peer_address;
+    let moved = format!("n2 is at {} instead of {}", peer(places[1]), peer(1));
+    assert!(logs(&nodes[0], &moved).await.contains("move one node at a time"));
+    let context = Context { endpoints: vec![live.address(places[0]).to_owned()], ..live.root_context() };
+    doctor_says(&live, &context, &moved).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wildcard_as_the_client_address_gets_a_warning() {
+    let live = Live::start_with(1, &["--advertise=0.0.0.0:7170"]).await;
+    doctor_says(
+        &live,
+        &live.root_context(),
+        "warn  [client_address] n1 tells clients to connect to 0.0.0.0:7170",
+    )
+    .await;
+    assert!(live.cluster.log(0).contains("set --advertise"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lists_of_addresses_can_have_the_form_of_members() {
+    let mut live = Live::start(1).await;
+    let new = live.add_node();
+    let how = format!("--join=n1={}", live.cluster.nodes()[0].peer_address);
+    let node = start_at(&live, new, new, how, &[&key_option(&live)]);
+    logs(&node, "this node is a learner").await;
+    let said = run(&live, &live.root_context(), &format!("--endpoints=n1={} status", live.address(0)));
+    assert!(said.starts_with("Healthy"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_largest_number_turns_a_limit_off() {
+    let limits =
+        "connections streams calls frame-requests message-bytes body-bytes check-items verifications watches";
+    let flags: Vec<_> = limits.split(' ').map(|limit| format!("--{limit}-max={}", u64::MAX)).collect();
+    let mut live = Live::start_with(1, &flags.iter().map(String::as_str).collect::<Vec<_>>()).await;
+    let client = live.client(Duration::from_secs(60));
+    palisade_testkit::live::hold(&client.open_session().await.unwrap(), "orders")
+        .await
+        .release()
+        .await
+        .unwrap();
+    assert_eq!(live.cluster.terminate(0, WAIT_TIMEOUT), Some(0));
+}

@@ -15,6 +15,7 @@ from pathlib import Path
 from subprocess import PIPE
 
 import files
+import waits
 import worst_events
 from cluster import NODES, PROGRAM, CallFailed, Cluster, wait_until
 from monitor import WAIT_SECONDS, Monitor, running
@@ -274,6 +275,10 @@ def main():
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     files.each_alert_has_advice_and_a_rule_test()
     files.compose_profile_fits_the_files()
+    with Cluster() as cluster, Monitor(cluster) as monitor:
+        monitor.start()
+        waits.promtool_parses_the_page(cluster)
+        waits.are_measured(cluster, monitor)
     with Cluster(has_fast_timers=True) as cluster, Monitor(cluster) as monitor:
         try:
             monitor.start()

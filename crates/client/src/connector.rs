@@ -142,7 +142,10 @@ impl Connector {
         let tls_failed =
             |message| status_of(&v1::Error { name: TLS_FAILED.to_owned(), message, ..v1::Error::default() });
         if credentials.has_tls() {
-            let Some(why) = mismatch::of_tls(&status) else { return status };
+            let Some(why) = mismatch::of_tls_call(&credentials.over(net.clone()), address, &status).await
+            else {
+                return status;
+            };
             return tls_failed(format!(
                 "could not connect to {address} with {}: {why}",
                 self.credentials.describe()

@@ -29,10 +29,15 @@ pub fn reason(status: &Status) -> String {
     causes(status).last().map_or_else(|| status.message().to_owned(), ToString::to_string)
 }
 
-/// Returns the mismatch if the TLS handshake of a call has failed.
-pub fn of_tls(status: &Status) -> Option<String> {
-    let mut errors = causes(status).filter_map(|cause| cause.downcast_ref::<io::Error>());
-    errors.find(|error| error.kind() == ErrorKind::InvalidData).map(ToString::to_string)
+/// Returns the mismatch if a call has failed because of its TLS handshake. `net` must add the same TLS settings.
+pub async fn of_tls_call(net: &SharedNet, address: &str, status: &Status) -> Option<String> {
+    let mismatch = |error: &io::Error| (error.kind() == ErrorKind::InvalidData).then(|| error.to_string());
+    if let Some(found) = causes(status).filter_map(|cause| cause.downcast_ref()).find_map(mismatch) {
+        return Some(found);
+    }
+    // A node rejects a certificate only after the caller's side of the handshake is complete. If a write fails first, the call
+    // reports just a broken connection.
+    mismatch(&probe(net, address, status).await?.err()?)
 }
 
 /// What a port speaks instead of HTTP/2 without TLS.
@@ -48,21 +53,27 @@ pub const NOT_A_NODE: &str = "it doesn't speak HTTP/2, so it is another service 
 
 /// Finds out whether a call without TLS has failed because the port speaks another protocol.
 pub async fn of_plain_call(net: &SharedNet, address: &str, status: &Status) -> Option<Protocol> {
-    // A status that a node has sent has no source.
-    let has_broken =
-        status.source().is_some() && !causes(status).any(|cause| cause.is::<tonic::ConnectError>());
-    if has_broken { timeout(PROBE_TIMEOUT, probe(net, address)).await.ok().flatten() } else { None }
-}
-
-/// Sends the HTTP/2 preface, which contains no secret. A node answers with a TLS alert or with a `SETTINGS` frame.
-async fn probe(net: &SharedNet, address: &str) -> Option<Protocol> {
     const TLS_ALERT: u8 = 21;
-    let mut connection = net.connect(address).await.ok()?;
-    connection.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.ok()?;
-    match connection.read_u32().await.ok()?.to_be_bytes() {
+    match probe(net, address, status).await?.ok()? {
         [TLS_ALERT, 3, ..] => Some(Protocol::Tls),
-        // A frame begins with its length, and the first one is short.
+        // An HTTP/2 frame begins with its length, and the first one is short.
         [0, ..] => None,
         _ => Some(Protocol::Other),
     }
+}
+
+/// If a call's connection has broken after it was opened, opens another one and returns the first bytes of the response to the
+/// HTTP/2 preface, which contains no secret.
+async fn probe(net: &SharedNet, address: &str, status: &Status) -> Option<io::Result<[u8; 4]>> {
+    // A status that a node has sent has no source.
+    if status.source().is_none() || causes(status).any(|cause| cause.is::<tonic::ConnectError>()) {
+        return None;
+    }
+    let exchange = async {
+        let mut connection = net.connect(address).await?;
+        // The other side may have responded and closed the connection already.
+        let _ = connection.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await;
+        Ok(connection.read_u32().await?.to_be_bytes())
+    };
+    timeout(PROBE_TIMEOUT, exchange).await.ok()
 }

@@ -222,7 +222,8 @@ async fn an_expired_client_certificate_is_counted_and_logged_once() {
     fs::write(context.certificate_file.as_ref().unwrap(), params.signed_by(&key, &pki.0).unwrap().pem())
         .unwrap();
     fs::write(context.key_file.as_ref().unwrap(), key.serialize_pem()).unwrap();
-    for _ in 0..2 {
+    // Whether the call itself sees the rejection depends on a race.
+    for _ in 0..5 {
         let output =
             live.palisade_as(&live.save(&context)).args(["lock", "orders/7", "true"]).output().unwrap();
         assert!(String::from_utf8_lossy(&output.stderr).contains("as expired"), "{output:?}");

@@ -68,7 +68,7 @@ impl Replica {
             );
         }
         if self.credentials().has_tls() {
-            return mismatch::of_tls(status);
+            return mismatch::of_tls_call(&self.net_to(None), address, status).await;
         }
         let why = match mismatch::of_plain_call(self.net(), address, status).await? {
             Protocol::Tls => {

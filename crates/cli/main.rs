@@ -283,9 +283,9 @@ fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
         program = program.mut_subcommand("lock", commands::lock::without_separator);
     }
     let translated = compat::translate(&words, &program)?;
-    let matches = program
-        .try_get_matches_from_mut(translated)
-        .map_err(|error| help::hints::with_hint(error, command))?;
+    let matches = program.try_get_matches_from_mut(translated).map_err(|error| {
+        help::hints::with_variable(help::hints::with_hint(error, command), program.find_subcommand(command))
+    })?;
     compat::apply(&matches, &words, &program);
     let mut cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut program))?;
     // Ignore PALISADE_ENDPOINTS if it is empty, or if `--context` or PALISADE_CONTEXT names a context. The endpoints of such a

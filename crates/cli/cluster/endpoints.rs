@@ -91,7 +91,7 @@ fn describe(problems: Vec<(&String, Option<io::Error>)>, limit: &str) -> String 
     if problems.iter().all(|(_, error)| is_refused(error)) {
         let names: Vec<&str> = problems.iter().map(|(endpoint, _)| endpoint.as_str()).collect();
         let advice = if names.contains(&LOCAL) {
-            "Start a test cluster with: palisade dev"
+            "To use an existing cluster, set PALISADE_CONTEXT. Start a test cluster with: palisade dev"
         } else {
             "Check --endpoints, or the context: palisade context show"
         };
@@ -102,7 +102,10 @@ fn describe(problems: Vec<(&String, Option<io::Error>)>, limit: &str) -> String 
         Some(error) => format!("{endpoint}: {error}"),
         None => format!("{endpoint}: no answer within {limit}"),
     });
-    format!("could not reach any node ({})", reasons.collect::<Vec<_>>().join("; "))
+    let is_silent = problems.iter().any(|(_, error)| error.is_none());
+    let advice =
+        if is_silent { "; check the addresses, and that no firewall drops connections to them" } else { "" };
+    format!("could not reach any node ({}){advice}", reasons.collect::<Vec<_>>().join("; "))
 }
 
 #[cfg(test)]
@@ -114,9 +117,17 @@ mod tests {
         let refused = || Some(io::Error::from(ErrorKind::ConnectionRefused));
         let (local, remote) = (LOCAL.to_owned(), "10.0.0.1:7170".to_owned());
         let text = describe(vec![(&local, refused())], "10 s");
-        assert_eq!(text, "nothing listens at 127.0.0.1:7170. Start a test cluster with: palisade dev");
+        assert_eq!(
+            text,
+            "nothing listens at 127.0.0.1:7170. To use an existing cluster, set PALISADE_CONTEXT. Start a test cluster with: palisade dev"
+        );
         let text = describe(vec![(&remote, None), (&local, refused())], "10 s");
         let expected = "10.0.0.1:7170: no answer within 10 s; 127.0.0.1:7170: connection refused";
-        assert_eq!(text, format!("could not reach any node ({expected})"));
+        assert_eq!(
+            text,
+            format!(
+                "could not reach any node ({expected}); check the addresses, and that no firewall drops connections to them"
+            )
+        );
     }
 }

@@ -1,6 +1,6 @@
 //! `palisade config show`: the options that a command would use, and where each comes from. It needs no cluster.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 
 use anyhow::Context;
 use clap::parser::ValueSource;
@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use crate::args::Globals;
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::files;
 use crate::output::{Output, table};
 
 /// `palisade config`
@@ -78,7 +79,10 @@ fn settings<'a>(arguments: impl Iterator<Item = &'a Arg>, matches: &ArgMatches) 
     let known = known.filter_map(|arg| {
         let id = arg.get_id().as_str();
         let raw = matches.try_get_raw(id).ok()?;
-        let values = raw.into_iter().flatten().map(|value| value.to_string_lossy().into_owned()).collect();
+        let shown =
+            |value| if files::is_secret(value) { OsStr::new("(a secret instead of a path)") } else { value };
+        let values =
+            raw.into_iter().flatten().map(|value| shown(value).to_string_lossy().into_owned()).collect();
         let origin = match matches.value_source(id) {
             Some(ValueSource::CommandLine) => "flag",
             Some(ValueSource::EnvVariable) => "environment",

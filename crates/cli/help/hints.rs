@@ -1,5 +1,6 @@
-//! Points from the commands of etcd, Consul and ZooKeeper to ours. clap would suggest whatever is spelled similarly.
+//! Adds hints to usage errors: our counterpart to a command of etcd or Consul, or the variable that has an invalid value.
 
+use clap::Command;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 /// Words that aren't commands, and what to do instead.
@@ -29,6 +30,23 @@ pub(crate) fn with_hint(mut error: clap::Error, command: &str) -> clap::Error {
     let hint = HINTS.iter().find(|(words, _)| words.split(' ').any(|word| word == command));
     if let Some((_, hint)) = hint.filter(|_| is_unknown) {
         error.remove(ContextKind::SuggestedSubcommand);
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![hint.into()]));
+    }
+    error
+}
+
+/// Names the environment variable that an invalid value comes from. clap names only the option, which the user hasn't typed.
+pub(crate) fn with_variable(mut error: clap::Error, command: Option<&Command>) -> clap::Error {
+    let [option, value] = [ContextKind::InvalidArg, ContextKind::InvalidValue]
+        .map(|kind| error.get(kind).map(ToString::to_string));
+    let long = option.as_deref().and_then(|option| option.strip_prefix("--")?.split(' ').next());
+    let option =
+        command.into_iter().flat_map(Command::get_arguments).find(|option| option.get_long() == long);
+    if let Some(name) = option.and_then(|option| option.get_env())
+        && value.is_some()
+        && std::env::var(name).ok() == value
+    {
+        let hint = format!("this value comes from the variable {}", name.display());
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![hint.into()]));
     }
     error

@@ -141,3 +141,50 @@ async fn the_largest_number_turns_a_limit_off() {
         .unwrap();
     assert_eq!(live.cluster.terminate(0, WAIT_TIMEOUT), Some(0));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_that_have_each_created_a_cluster_say_so() {
+    let mut live = Live::prepare(3);
+    for node in [0, 1] {
+        let alone = format!("--members=n{}={}", node + 1, live.cluster.nodes()[node].peer_address);
+        let mut process = start_at(&live, node, node, alone, &[&key_option(&live)]);
+        live.node_ready(node).await;
+        process.terminate(WAIT_TIMEOUT);
+    }
+    for node in [0, 1] {
+        live.cluster.start_node(node).unwrap();
+    }
+    for node in [0, 1] {
+        eventually("the node warns", async || {
+            live.cluster.log(node).contains("belong to a separate cluster").then_some(())
+        })
+        .await;
+    }
+    doctor_says(&live, &live.root_context(), "start them with --join and empty data directories").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unusable_files_and_variables_are_explained_without_secrets() {
+    let live = Live::prepare(1);
+    let (key, context) = (live.cluster.key_file().display().to_string(), live.root_context_file());
+    let (key_text, context_text) = (fs::read_to_string(&key).unwrap(), fs::read_to_string(context).unwrap());
+    for (arguments, variable, value, cause) in [
+        ("serve", "PALISADE_KEY", key_text.as_str(), "has that file's contents"),
+        ("config show -- serve", "PALISADE_KEY", &key_text, "instead of a path"),
+        ("status", "PALISADE_CONTEXT", &context_text, "has that file's contents"),
+        ("serve", "PALISADE_KEY", &format!("{key}\r"), "invisible character"),
+        ("serve", "PALISADE_DATA_DIR", &key, "must name a directory"),
+        ("serve", "PALISADE_CALLS_MAX", "10k", "from the variable PALISADE_CALLS_MAX"),
+    ] {
+        let mut command = live.palisade();
+        command.envs([
+            ("PALISADE_NAME", "n1"),
+            ("PALISADE_MEMBERS", "n1=127.0.0.1:1"),
+            ("PALISADE_KEY", &key),
+        ]);
+        command.env("PALISADE_DATA_DIR", live.cluster.data_directory(0)).env(variable, value);
+        let output = command.args(arguments.split(' ')).output().unwrap();
+        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(said.contains(cause) && !said.contains('{'), "{variable}: {said}");
+    }
+}

@@ -36,7 +36,7 @@ async fn a_wait_and_a_hold_count_once_across_a_leader_change() {
     let longest = began.elapsed().as_secs_f64();
 
     assert_eq!(sum(&live, GRANTED).await, 1.0);
-    assert_eq!(sum(&live, "palisade_lock_wait_seconds_count{result=\"timed_out\"}").await, 1.0);
+    assert_eq!(sum(&live, "palisade_lock_wait_seconds_count{result=\"gave_up\"}").await, 1.0);
     assert_eq!(sum(&live, "palisade_lock_hold_seconds_count").await, 1.0);
     let waited = sum(&live, "palisade_lock_wait_seconds_sum{result=\"granted\"}").await;
     let held = sum(&live, "palisade_lock_hold_seconds_sum").await;
@@ -50,6 +50,22 @@ async fn a_wait_and_a_hold_count_once_across_a_leader_change() {
     live.cluster.start_node(leader).unwrap();
     live.ready().await;
     assert_eq!(value(&live, leader, GRANTED).await, 0.0, "the replayed log must not count");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_canceled_wait_counts_like_a_timeout() {
+    let live = Live::start(1).await;
+    let client = live.client(Duration::from_secs(60));
+    let (holder, waiter) = (client.open_session().await.unwrap(), client.open_session().await.unwrap());
+    let _guard = hold(&holder, "orders").await;
+    let becomes_one = async |series| {
+        eventually(series, async || (value(&live, 0, series).await == 1.0).then_some(())).await
+    };
+    tokio::select! {
+        _ = hold(&waiter, "orders") => panic!("the lock is held"),
+        () = becomes_one("palisade_waiters") => {}
+    }
+    becomes_one("palisade_lock_wait_seconds_count{result=\"gave_up\"}").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -81,7 +97,11 @@ async fn the_classic_format_has_the_same_series() {
             format!("GET {path} HTTP/1.1\r\n{}Accept: text/plain;version=0.0.4\r\n\r\n", http.headers());
         let classic = http.send(&request).await.unwrap();
         assert!(classic.head.contains("content-type: text/plain; version=0.0.4"), "{}", classic.head);
-        for line in ["# TYPE palisade_build_info gauge", "# TYPE palisade_grants_total counter"] {
+        for line in [
+            "# TYPE palisade_build_info gauge",
+            "# TYPE palisade_grants_total counter",
+            "# TYPE palisade_flush_seconds summary",
+        ] {
             assert!(classic.body.lines().any(|found| found == line), "{line}");
         }
         assert_eq!(series(&classic.body), series(&http.get(path).await.unwrap().body));

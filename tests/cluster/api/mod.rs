@@ -6,5 +6,6 @@ mod console_api;
 mod health;
 mod http;
 mod http_copies;
+mod late_body;
 mod metrics;
 mod releases;

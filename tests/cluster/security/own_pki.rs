@@ -252,3 +252,25 @@ async fn wrong_ports_and_authorities_are_named_with_own_certificates() {
         assert!(String::from_utf8_lossy(&output.stderr).contains(cause), "{output:?}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn certificates_from_common_openssl_recipes_are_explained() {
+    let (pki, key) = (Pki::new("company"), KeyPair::generate().unwrap());
+    let without_names = CertificateParams::default().signed_by(&key, &pki.0).unwrap().pem();
+    for (chain, key, cause) in [
+        (pki.0.pem(), pki.0.key().serialize_pem(), "it is a CA certificate"),
+        (without_names, key.serialize_pem(), "no subject alternative names"),
+    ] {
+        let mut live = Live::prepare(1);
+        for (file, text) in [("tls.crt", chain), ("tls.key", key), ("ca.crt", pki.0.pem())] {
+            write(&folder(&live, 0), file, &text);
+        }
+        live.cluster.wrap(0, vec!["env".to_owned(), format!("PALISADE_TLS={}", folder(&live, 0).display())]);
+        live.cluster.start_all().unwrap();
+        let root =
+            live.save(&Context { authority: Some(pki.0.pem()), server_name: None, ..live.root_context() });
+        let said =
+            || String::from_utf8(live.palisade_as(&root).arg("status").output().unwrap().stderr).unwrap();
+        eventually(cause, async || said().contains(cause).then_some(())).await;
+    }
+}

@@ -81,14 +81,14 @@ def are_measured(cluster, monitor):
     wait_scraped(monitor)
     granted, timed_out = [wait for wait, _ in rounds], [TIMEOUT_S] * len(rounds)
     holds = [hold for _, both in rounds for hold in both]
-    for name, labels, times in [("wait", ',result="granted"', granted), ("wait", ',result="timed_out"', timed_out), ("hold", "", holds)]:
+    for name, labels, times in [("wait", ',result="granted"', granted), ("wait", ',result="gave_up"', timed_out), ("hold", "", holds)]:
         count, total = (growth(monitor, f'palisade_lock_{name}_seconds_{part}{{job="palisade"{labels}}}') for part in ["count", "sum"])
         assert count == len(times) and abs(total - sum(times)) < TOLERANCE_S * count, f"{name}{labels}: {count}, {total} s for {times}"
         print(f"ok   {name}{labels}: {count:.0f} with {total:.2f} s, and the client measured {sum(times):.2f} s")
 
     window = round(time.time() - began)
     ended = dashboard_values(monitor, "Ended waits", "{{result}}", window)
-    assert {result: round(count) for result, count in ended.items()} == {"granted": 3, "timed_out": 3, "other": 0}, ended
+    assert {result: round(count) for result, count in ended.items()} == {"granted": 3, "gave_up": 3, "other": 0}, ended
     for title, times in [("Wait time", granted + timed_out), ("Hold time", holds)]:
         mean = dashboard_values(monitor, title, "mean", window)[None]
         assert abs(mean - sum(times) / len(times)) < TOLERANCE_S, f"{title}: {mean} s for {times}"
@@ -100,7 +100,5 @@ def promtool_parses_the_page(cluster):
     for node in NODES:
         request = urllib.request.Request(f"http://{cluster.metrics[node]}/metrics", headers={"Accept": "text/plain"})
         page = urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=60).read()
-        remarks = subprocess.run(["promtool", "check", "metrics"], input=page, capture_output=True).stderr.decode().splitlines()
-        # Released gauges have this label, and can't change.
-        assert all('"quantile" label' in remark for remark in remarks), remarks
+        subprocess.run(["promtool", "check", "metrics"], input=page, check=True)
     print("ok   promtool parses the classic format")

@@ -83,6 +83,12 @@ fn endpoint_problem(
     let (code, severity, what, fix) = match (response, member) {
         (Ok(other), _) if other.incarnation.is_empty() || status.incarnation.is_empty() => return None,
         (Ok(other), _) if other.incarnation == status.incarnation => return None,
+        (Ok(other), _) if other.cluster_id == status.cluster_id => (
+            "endpoint_foreign",
+            Severity::Failure,
+            "belongs to another cluster with the same key, so both can grant the same lock".to_owned(),
+            "Keep one cluster, and stop the other's nodes. To add those, start them with --join and empty data directories.",
+        ),
         (Ok(_), _) => {
             ("endpoint_foreign", Severity::Failure, "belongs to another cluster".to_owned(), FIX_CONTEXT)
         }

@@ -60,7 +60,7 @@ pub(crate) struct ServeArgs {
     /// Directory for the Raft log and snapshots, on a local disk
     #[arg(long, env = "PALISADE_DATA_DIR")]
     pub(crate) data_dir: PathBuf,
-    /// Cluster key from `palisade key new`, the same on all nodes; required without --insecure
+    /// Path of the cluster key from `palisade key new`, the same on all nodes; required without --insecure
     #[arg(long, env = "PALISADE_KEY", value_name = "FILE", value_parser = OsStringValueParser::new().try_map(files::lasting))]
     pub(crate) key: Option<PathBuf>,
     /// Disable TLS and access tokens; anyone who can reach this node controls the cluster

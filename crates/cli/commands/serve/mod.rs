@@ -10,6 +10,7 @@ use tokio::signal::unix::{SignalKind, signal};
 pub(crate) use self::args::ServeArgs;
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::files;
 
 /// Disables core dumps and raises the limit of open files. Call this before the node reads the cluster key.
 pub(crate) fn prepare_process() {
@@ -47,6 +48,7 @@ fn survive_hangups() -> std::io::Result<()> {
 }
 
 pub(crate) async fn run(arguments: &ServeArgs) -> Result<Exit, Failure> {
+    arguments.key.as_deref().map(files::check_key_path).transpose()?;
     survive_hangups()?;
     disable_huge_pages();
     let config = arguments.config();

@@ -117,9 +117,45 @@ fn invalid_certificate(why: &CertificateError) -> String {
         CertificateError::NotValidYetContext { .. } => {
             "its certificate isn't valid yet; check the clocks".to_owned()
         }
+        CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => {
+            "its certificate has no subject alternative names, and a common name doesn't count; issue one with the node's host name or IP \
+             address in subjectAltName"
+                .to_owned()
+        }
         CertificateError::NotValidForNameContext { .. } => format!(
             "{why}; connect to one of these names, set `server_name` in the context, or add the name to the node's certificate"
         ),
-        _ => format!("its certificate is invalid: {why}"),
+        _ => format!("its certificate is invalid: {}", describe(why)),
+    }
+}
+
+/// Says what is wrong with a certificate, which is the "it".
+pub(super) fn describe(error: &CertificateError) -> String {
+    let text = match error {
+        CertificateError::UnknownIssuer | CertificateError::BadSignature => {
+            "no authority in ca.crt has issued it"
+        }
+        CertificateError::ExpiredContext { .. } => "it has expired",
+        CertificateError::NotValidYetContext { .. } => "it isn't valid yet",
+        CertificateError::Other(other) => match other.0.downcast_ref() {
+            Some(webpki::Error::CaUsedAsEndEntity) => {
+                "it is a CA certificate; use that CA to issue a separate one with CA:FALSE"
+            }
+            Some(webpki::Error::UnsupportedCertVersion) => {
+                "it is an X.509 v1 certificate; issue one with subjectAltName, for example with -extfile of `openssl x509`"
+            }
+            _ => return other.to_string(),
+        },
+        other => return other.to_string(),
+    };
+    text.to_owned()
+}
+
+/// Like [`describe`], for any error of a certificate that this process has loaded.
+pub(super) fn describe_own(error: &Error) -> String {
+    match error {
+        Error::InvalidCertificate(why) => describe(why),
+        Error::InconsistentKeys(_) => "it doesn't belong to the private key".to_owned(),
+        other => other.to_string(),
     }
 }

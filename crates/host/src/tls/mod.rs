@@ -46,7 +46,7 @@ pub enum TlsError {
         "the certificate must have exactly one URI as a subject alternative name, and this URI must end with /{0}"
     )]
     NodeUri(String),
-    #[error("could not use the certificate: {0}")]
+    #[error("could not use the certificate: {}", faults::describe_own(.0))]
     Unusable(#[from] rustls::Error),
 }
 

@@ -10,10 +10,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
-use rustls::{CertificateError, RootCertStore, ServerConfig};
+use rustls::{RootCertStore, ServerConfig};
 use tokio::sync::watch;
 
-use super::{Certificate, HTTP1, HTTP2, TlsError, parse_authorities, provider, uri_of};
+use super::{Certificate, HTTP1, HTTP2, TlsError, faults, parse_authorities, provider, uri_of};
 
 /// The certificate of a port, and the authorities whose certificates the port accepts.
 pub struct PortSettings {
@@ -81,10 +81,7 @@ impl PortSettings {
     /// Verifies the port's own certificate as the other side would, if that trusts the same authorities. `host` is a name that the
     /// certificate must cover. The error is a text that doesn't change over time.
     pub fn verify(&self, host: Option<&str>) -> Result<(), String> {
-        self.verify_now(host).map_err(|error| match error {
-            rustls::Error::InvalidCertificate(why) => describe(&why),
-            other => other.to_string(),
-        })
+        self.verify_now(host).map_err(|error| faults::describe_own(&error))
     }
 
     fn verify_now(&self, host: Option<&str>) -> Result<(), rustls::Error> {
@@ -130,18 +127,6 @@ impl PortSettings {
             io::Error::new(io::ErrorKind::InvalidData, text)
         })?;
         Ok(Some(name.to_owned()))
-    }
-}
-
-fn describe(error: &CertificateError) -> String {
-    match error {
-        CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            "no authority in ca.crt has issued it".to_owned()
-        }
-        CertificateError::ExpiredContext { .. } => "it has expired".to_owned(),
-        CertificateError::NotValidYetContext { .. } => "it isn't valid yet".to_owned(),
-        CertificateError::Other(other) => other.to_string(),
-        other => other.to_string(),
     }
 }
 

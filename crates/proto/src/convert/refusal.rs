@@ -31,21 +31,21 @@ pub fn refusal(refusal: &Refusal) -> v1::Error {
             holder: Some(common::holder(holder)),
             waiting: *waiting,
             ..ErrorName::LockHeld.error(format!(
-                "the lock is held by {} (waiting: {waiting}); try again later, or wait in the queue",
+                "the lock is held by {} (waiting: {waiting})",
                 describe_holder(holder)
             ))
         },
         Refusal::Queue { waiting } => v1::Error {
             waiting: *waiting,
             ..ErrorName::LockHasWaiters.error(format!(
-                "others are already waiting for the lock ({waiting}); try again later, or wait in the queue"
+                "others are already waiting for the lock ({waiting})"
             ))
         },
         Refusal::InLockDelay { began, delay, ended } => v1::Error {
             lock_delay_ms: delay.0,
             ..ErrorName::InLockDelay.error(format!(
                 "the holder with token {ended} lost the lock without releasing it, so nobody can acquire it \
-                 for {} (since log index {began}); try again later, or wait in the queue",
+                 for {} (since log index {began})",
                 common::duration(*delay)
             ))
         },

@@ -151,7 +151,7 @@ impl Peer for PeerService {
         let IdentifyRequest { cluster_name: requested, node_id, .. } = request.into_inner();
         if requested != identity.cluster.as_str() {
             return Err(Status::failed_precondition(format!(
-                "this node belongs to cluster {}, not {requested}",
+                "it belongs to cluster {}, not {requested}; give all nodes the same --cluster",
                 identity.cluster
             )));
         }

@@ -71,7 +71,8 @@ fn media_range(item: &str) -> (String, f32) {
     (name, parts.find_map(|part| part.strip_prefix("q=")?.parse().ok()).unwrap_or(1.0))
 }
 
-/// The series are the same in both formats. But the classic one has no type `info`, and describes a counter by its full name.
+/// The series are the same in both formats. But the classic one has no type `info`, describes a counter by its full name, and
+/// reserves the label `quantile` for summaries.
 fn classic(open_metrics: &str) -> String {
     let (mut text, mut help) = (String::with_capacity(open_metrics.len()), "");
     for line in open_metrics.lines() {
@@ -82,6 +83,7 @@ fn classic(open_metrics: &str) -> String {
             let (suffix, kind) = match kind {
                 "counter" => ("_total", kind),
                 "info" => ("_info", "gauge"),
+                _ if open_metrics.contains(&format!("\n{family}{{quantile=")) => ("", "summary"),
                 _ => ("", kind),
             };
             text += &format!("# HELP {family}{suffix} {help}\n# TYPE {family}{suffix} {kind}\n");

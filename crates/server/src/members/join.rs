@@ -100,6 +100,9 @@ async fn run(state: &NodeState) -> Result<Infallible, JoinError> {
         replica.resume_voting();
         let obstacle = if is_in_contact(state) { None } else { try_to_join(state, &survey).await? };
         log.note_obstacle(state, obstacle);
+        if is_in_contact(state) || is_alone(state) && !replica.is_pristine() {
+            log.note_strangers(&survey.listed_strangers(&state.config));
+        }
         loop {
             // Wait until there is a reason for another survey.
             sleep(if replica.is_pristine() { NEW_NODE_RETRY } else { CHECK_EVERY }).await;

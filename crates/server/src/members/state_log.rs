@@ -21,6 +21,7 @@ pub(super) struct StateLog {
     /// Whether this node was a voter at the last check. `None` until it is a member.
     votes: Option<bool>,
     has_warned_of_list: bool,
+    has_warned_of_strangers: bool,
 }
 
 impl StateLog {
@@ -37,6 +38,17 @@ impl StateLog {
             } else {
                 tracing::info!("{wait}. {fix}");
             }
+        }
+    }
+
+    /// Warns once if this node has a working cluster, while nodes in its `--members` have another one.
+    pub(super) fn note_strangers(&mut self, addresses: &[&str]) {
+        if !addresses.is_empty() && !std::mem::replace(&mut self.has_warned_of_strangers, true) {
+            tracing::warn!(
+                others = addresses.join(","),
+                "nodes in --members belong to a separate cluster, which can grant the same locks; --members has no effect on a node \
+                 that has data, so keep one cluster, and restart the other nodes with --join and empty data directories"
+            );
         }
     }
 

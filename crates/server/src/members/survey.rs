@@ -11,7 +11,10 @@ use super::admit::IDENTIFY_WAIT;
 use super::contact::is_in_contact;
 use super::error::JoinError;
 use super::{copies, incarnations};
+use crate::config::ServerConfig;
 use crate::node_state::NodeState;
+
+const STRANGER: &str = "it belongs to another cluster or incarnation";
 
 /// The responses of all nodes that this node knows.
 #[derive(Default)]
@@ -71,10 +74,7 @@ impl Survey {
                     .await
                 {
                     Ok(node) if is_same_cluster(state, &address, &node)? => Ok((address, node)),
-                    Ok(_) => Err(IdentifyError::Refused {
-                        address,
-                        why: "it belongs to another cluster or incarnation".to_owned(),
-                    }),
+                    Ok(_) => Err(IdentifyError::Refused { address, why: STRANGER.to_owned() }),
                     Err(why) => Err(why),
                 },
             )
@@ -112,6 +112,14 @@ impl Survey {
             .iter()
             .map(|(why, addresses)| format!("could not use {}: {why}", addresses.join(" or ")));
         shared.chain(others).collect()
+    }
+
+    /// Returns the addresses in `--members` at which a node of another cluster or incarnation runs.
+    pub(super) fn listed_strangers<'a>(&self, config: &'a ServerConfig) -> Vec<&'a str> {
+        let is_stranger = |listed: &&str| {
+            self.errors.iter().any(|error| matches!(error, IdentifyError::Refused { address, why } if address == listed && why == STRANGER))
+        };
+        config.members.iter().map(|member| member.peer_address.as_str()).filter(is_stranger).collect()
     }
 
     /// Describes each member that has responded with another peer address than the recorded one.

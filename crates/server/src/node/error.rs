@@ -15,7 +15,7 @@ pub enum NodeError {
     Config(#[from] ConfigError),
     #[error(transparent)]
     Storage(#[from] OpenError),
-    #[error("{path}: {source}", path = path.display())]
+    #[error("{path}: {source}{}", directory_advice(source), path = path.display())]
     Io { path: PathBuf, source: io::Error },
     #[error("could not listen on {address}: {source}{}", listen_advice(source))]
     Listen { address: String, source: io::Error },
@@ -47,6 +47,24 @@ pub enum NodeError {
     /// A bug: gRPC reflection can't use the descriptors of the protocol.
     #[error("could not read the descriptors of the protocol: {0}")]
     Descriptors(String),
+}
+
+fn directory_advice(error: &io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::PermissionDenied => {
+            let user = rustix::process::geteuid().as_raw();
+            format!(
+                "; this process runs as user {user}, so create the data directory and make that user its owner"
+            )
+        }
+        io::ErrorKind::AlreadyExists | io::ErrorKind::NotADirectory => {
+            "; --data-dir must name a directory, not a file".to_owned()
+        }
+        io::ErrorKind::ReadOnlyFilesystem => {
+            "; choose a writable --data-dir (the systemd unit allows only /var/lib/palisade)".to_owned()
+        }
+        _ => String::new(),
+    }
 }
 
 fn listen_advice(error: &io::Error) -> &'static str {

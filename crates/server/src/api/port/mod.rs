@@ -10,6 +10,7 @@
 
 mod exchange;
 mod items;
+mod late_body;
 mod origin;
 mod request_body;
 mod unread_body;
@@ -118,6 +119,7 @@ impl Protection {
         let path = request.extensions().get().map_or(request.uri().path(), |CountAs(path)| path);
         let counted = (self.classify)(path);
         let exchange = Exchange::new(remote.connection.clone(), counted, self.strangers.clone());
+        late_body::discard_when_dropped(&mut request);
         let body_watch = BodyWatch::start(&mut request);
         let mut response = match self.origins.check(&request) {
             Err(reason) => (self.error_format)(&request)(ErrorName::PermissionDenied.error(&reason)),

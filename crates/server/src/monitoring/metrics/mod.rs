@@ -93,7 +93,7 @@ metrics! {
     "palisade_grant_latency_seconds", "Time from an acquire request's arrival at the leader until it was granted or queued, or failed to commit"
         => grant_latency: Histogram = latency_histogram();
     "palisade_lock_wait_seconds", "Time that queued acquisitions waited, recorded by the leader when a wait ends"
-        => lock_wait: Labeled<Histogram> = Labeled::with("result", ["granted", "timed_out", "other"], span_histogram);
+        => lock_wait: Labeled<Histogram> = Labeled::with("result", ["granted", "gave_up", "other"], span_histogram);
     "palisade_lock_hold_seconds", "Time that slots were held, recorded by the leader when a hold ends"
         => lock_hold: Histogram = span_histogram();
     "palisade_releases_total", "Releases applied while this node was the leader"

@@ -104,7 +104,10 @@ impl Metrics {
             let histogram = match span.kind {
                 SpanKind::Hold => Some(&self.lock_hold),
                 SpanKind::GrantedWait => self.lock_wait.get("granted"),
-                SpanKind::FailedWait(EndReason::TimedOut) => self.lock_wait.get("timed_out"),
+                // The HTTP clients time their waits themselves, so their timeouts arrive as cancellations.
+                SpanKind::FailedWait(EndReason::TimedOut | EndReason::Cancelled | EndReason::Closed) => {
+                    self.lock_wait.get("gave_up")
+                }
                 _ => self.lock_wait.get("other"),
             };
             if let Some(histogram) = histogram {

@@ -1,7 +1,7 @@
 //! The errors of key files and certificates.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use palisade_core::ids::ClusterId;
 use palisade_host::tls::TlsError;
@@ -9,7 +9,7 @@ use palisade_host::tls::TlsError;
 /// The reason why a key or a certificate can't be used.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
-    #[error("could not read {path}: {source}")]
+    #[error("could not read {path}: {source}{}", read_advice(path, source))]
     Read { path: PathBuf, source: io::Error },
     #[error("could not write {path}: {source}")]
     Write { path: PathBuf, source: io::Error },
@@ -36,4 +36,20 @@ pub enum KeyError {
     Issue(#[from] rcgen::Error),
     #[error(transparent)]
     Tls(#[from] TlsError),
+}
+
+fn read_advice(path: &Path, error: &io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::PermissionDenied => {
+            let user = rustix::process::geteuid().as_raw();
+            format!(
+                "; this process runs as user {user}, so make that user the file's owner, and let it enter the directory"
+            )
+        }
+        // An environment file with Windows line endings causes this.
+        io::ErrorKind::NotFound if path.to_string_lossy().ends_with(char::is_whitespace) => {
+            format!("; the path {path:?} ends with an invisible character")
+        }
+        _ => String::new(),
+    }
 }

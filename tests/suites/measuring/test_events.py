@@ -35,8 +35,12 @@ def test_accepted_late_write_comes_first_and_outlasts_its_leader():
         assert sum(cluster.scrape(node)["palisade_late_writes_accepted_total"] for node in range(3)) == 1
         assert cluster.scrape(cluster.leader())["palisade_late_write_accepted_timestamp_seconds"] > 0
         assert_filtered(cluster, "accepted_late_writes")
-        problems = json.loads(subprocess.run([PROGRAM, "doctor", "-o", "json"], env=cluster.environment, capture_output=True).stdout)
-        assert ["under unfenced" in problem["text"] for problem in problems["problems"] if problem["code"] == "late_write"] == [True]
+        problems = json.loads(
+            subprocess.run([PROGRAM, "doctor", "-o", "json"], env=cluster.environment, capture_output=True).stdout
+        )
+        assert ["under unfenced" in problem["text"] for problem in problems["problems"] if problem["code"] == "late_write"] == [
+            True
+        ]
         assert "LATE WRITE: drill-resource accepted" in cluster.run("top", "--once")
 
 

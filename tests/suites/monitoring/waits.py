@@ -59,7 +59,7 @@ def restart_leader(cluster, monitor):
 def growth(monitor, series):
     """Returns by how much a counter has grown on all nodes together. Unlike `increase`, this doesn't extrapolate."""
     total = 0
-    for node in monitor.query(f'{series}[1h]'):
+    for node in monitor.query(f"{series}[1h]"):
         values = [float(value) for _, value in node["values"]]
         total += values[0] + sum(new - old if new >= old else new for old, new in pairwise(values))
     return total
@@ -81,9 +81,17 @@ def are_measured(cluster, monitor):
     wait_scraped(monitor)
     granted, timed_out = [wait for wait, _ in rounds], [TIMEOUT_S] * len(rounds)
     holds = [hold for _, both in rounds for hold in both]
-    for name, labels, times in [("wait", ',result="granted"', granted), ("wait", ',result="gave_up"', timed_out), ("hold", "", holds)]:
-        count, total = (growth(monitor, f'palisade_lock_{name}_seconds_{part}{{job="palisade"{labels}}}') for part in ["count", "sum"])
-        assert count == len(times) and abs(total - sum(times)) < TOLERANCE_S * count, f"{name}{labels}: {count}, {total} s for {times}"
+    for name, labels, times in [
+        ("wait", ',result="granted"', granted),
+        ("wait", ',result="gave_up"', timed_out),
+        ("hold", "", holds),
+    ]:
+        count, total = (
+            growth(monitor, f'palisade_lock_{name}_seconds_{part}{{job="palisade"{labels}}}') for part in ["count", "sum"]
+        )
+        assert count == len(times) and abs(total - sum(times)) < TOLERANCE_S * count, (
+            f"{name}{labels}: {count}, {total} s for {times}"
+        )
         print(f"ok   {name}{labels}: {count:.0f} with {total:.2f} s, and the client measured {sum(times):.2f} s")
 
     window = round(time.time() - began)

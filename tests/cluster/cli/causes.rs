@@ -98,10 +98,11 @@ fn a_test_cluster_has_more_open_files_than_its_command() {
 
 #[test]
 fn a_test_cluster_keeps_its_quorum_through_a_pause() {
-    let script = r#"kill -STOP $PPID; sleep 0.7; kill -CONT $PPID; "$0" lock orders true"#;
+    let script = r#"kill -STOP $PPID; sleep 0.7; kill -CONT $PPID; "$0" lock orders --ttl 5s -- "$0" doctor"#;
     let output = palisade().args(["dev", "--", "sh", "-c", script]).arg(program()).output().unwrap();
+    let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert!(
-        output.status.success() && !String::from_utf8_lossy(&output.stderr).contains("no majority"),
-        "{output:?}"
+        said.contains("3 of 3 voters") && !said.contains("no majority") && !said.contains("short_ttl"),
+        "{said}"
     );
 }

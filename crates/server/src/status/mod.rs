@@ -251,7 +251,9 @@ pub(crate) async fn cluster(state: &NodeState, router: &Router, local: bool) -> 
         if local { local_survey(state, router, &replica.members()) } else { survey(state, router).await };
     let mut problems = survey.problems();
     if !local {
-        problems.extend(table_problems(state, survey.ttl_min()).await);
+        // Nodes in one process never fail over.
+        let ttl_min = if state.config.is_in_one_process { Duration::ZERO } else { survey.ttl_min() };
+        problems.extend(table_problems(state, ttl_min).await);
         if let Some(key) = state.keyring.key().filter(|_| !state.config.insecure) {
             problems.extend(replica.read(|table| keys::invalid_access_tokens(table, &key.key_ids())));
         }

@@ -252,7 +252,7 @@ async fn a_node_identifies_itself() {
     let channel = palisade_host::channel(Arc::new(TcpNet), &node.address, TIMEOUT).expect("a valid address");
     let request = IdentifyRequest { cluster_name: "other".to_owned(), node_id: 2, ..Default::default() };
     let refused = PeerClient::new(channel).identify(request).await.expect_err("the cluster differs");
-    assert!(refused.to_string().contains("this node belongs to cluster replicas"), "{refused}");
+    assert!(refused.to_string().contains("it belongs to cluster replicas, not other"), "{refused}");
     let unused: SocketAddr = ([127, 0, 0, 1], 1).into();
     assert!(node.replica().identify(None, &unused.to_string(), TIMEOUT).await.is_err());
 }

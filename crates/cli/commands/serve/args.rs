@@ -170,10 +170,10 @@ pub(crate) struct LimitArgs {
     /// Maximum number of sequencers per check request; larger requests fail with BAD_ARGUMENT
     #[arg(long, env = "PALISADE_CHECK_ITEMS_MAX", default_value_t = ApiLimits::default().check_items_max, value_parser = count::<usize>, hide_short_help = true)]
     check_items_max: usize,
-    /// Maximum number of concurrent sequencer verifications and token floor signatures, excluding cache hits; additional ones
-    /// fail with OVERLOADED
-    #[arg(long, env = "PALISADE_VERIFICATIONS_MAX", default_value_t = ApiLimits::default().verifications_max, value_parser = count::<usize>, hide_short_help = true)]
-    verifications_max: usize,
+    /// Maximum number of concurrent check requests with uncached sequencers; additional ones fail with OVERLOADED [default:
+    /// 64, or more while they contain fewer than 4,096 sequencers]
+    #[arg(long, env = "PALISADE_VERIFICATIONS_MAX", value_parser = count::<usize>, hide_short_help = true)]
+    verifications_max: Option<usize>,
     /// Rate limit for each client address in requests per second, or 0 for no limit; additional requests fail with RATE_LIMITED
     ///
     /// Each request in a batch counts, but keepalives on streams don't. Polls have a separate budget, as do releases that exceed

@@ -24,8 +24,6 @@ impl Api {
             return Err(error::behind());
         }
         let key = self.state.keyring.key().ok_or_else(error::no_cluster_key)?;
-        // Signing a floor counts against the same limit as verifying a sequencer.
-        let Ok(_permit) = self.coordinator.verifying.try_acquire() else { return Err(error::overloaded()) };
         let (identity, floor) = self
             .state
             .replica

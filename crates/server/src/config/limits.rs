@@ -19,8 +19,8 @@ pub struct ApiLimits {
     pub frame_requests_max: usize,
     /// Sequencers in one `Check` request.
     pub check_items_max: usize,
-    /// Signature operations that are queued or running: verifications of sequencers, and the signing of token floors.
-    pub verifications_max: usize,
+    /// Requests with uncached sequencers that are queued or being verified. With `None`, the number depends on their size.
+    pub verifications_max: Option<usize>,
     /// Size of an HTTP body, in bytes.
     pub body_bytes_max: usize,
     /// Connections to the client port. The node lowers this limit if the process can't open enough files.
@@ -40,7 +40,7 @@ impl Default for ApiLimits {
             message_bytes_max: 1 << 20,
             frame_requests_max: 4_096,
             check_items_max: 256,
-            verifications_max: 4_096,
+            verifications_max: None,
             body_bytes_max: 256 << 10,
             connections_max: 30_000,
             client_requests_per_second: 0,

@@ -53,7 +53,7 @@ impl ApiLimits {
             ("--message-bytes-max", self.message_bytes_max),
             ("--frame-requests-max", self.frame_requests_max),
             ("--check-items-max", self.check_items_max),
-            ("--verifications-max", self.verifications_max),
+            ("--verifications-max", self.verifications_max.unwrap_or(usize::MAX)),
             ("--body-bytes-max", self.body_bytes_max),
             ("--connections-max", self.connections_max),
         ];

@@ -38,8 +38,6 @@ mod stream_kind;
 
 use std::sync::Arc;
 
-use tokio::sync::Semaphore;
-
 pub(crate) use self::lists::is_large;
 pub use backup::{BackupSource, backup_page};
 pub(crate) use client_stream::ClientStream;
@@ -52,7 +50,6 @@ pub use self::bind::hash_key;
 use self::leader::LeaderState;
 use self::leadership_checks::LeadershipChecks;
 use self::session_news::News;
-use crate::limits::semaphore;
 use crate::node_state::NodeState;
 use crate::security::signer::{SequencerVerifier, VerificationQueue};
 
@@ -66,20 +63,16 @@ pub(crate) struct Coordinator {
     pub(crate) leadership_checks: LeadershipChecks,
     pub(crate) news: News,
     verifications: Arc<VerificationQueue>,
-    /// Limits how many sequencers are verified and floors are signed at the same time.
-    pub(crate) verifying: Arc<Semaphore>,
 }
 
 impl Coordinator {
     pub(crate) fn new(state: Arc<NodeState>) -> Arc<Self> {
-        let verifying = Arc::new(semaphore(state.config.api_limits.verifications_max));
         let verifier = SequencerVerifier::new(CACHED_SEQUENCERS);
         Arc::new(Self {
             leader: LeaderState::new(state.config.rejections),
             leadership_checks: LeadershipChecks::default(),
             news: News::default(),
-            verifications: VerificationQueue::new(verifier, verifying.clone()),
-            verifying,
+            verifications: VerificationQueue::new(verifier, state.config.api_limits.verifications_max),
             state,
         })
     }

@@ -6,32 +6,59 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{Semaphore, oneshot};
 
 use super::later::{ELSEWHERE_MIN, spare_cores};
 use super::verifier::{KeySet, SequencerError, SequencerVerifier, Verified};
 
 pub(crate) type Verification = Result<Verified, SequencerError>;
 
+/// Without `--verifications-max`, the queue takes this many requests of any size.
+const REQUESTS_MAX: usize = 64;
+/// Beyond those, it takes requests while it has fewer sequencers than this, which leaves room for many small ones.
+const SEQUENCERS_MAX: usize = 4_096;
+
+/// The requests that wait or are being verified.
+#[derive(Default)]
+struct Load {
+    requests: usize,
+    sequencers: usize,
+}
+
+/// One request's part of the [`Load`], which ends when this is dropped.
+struct Room {
+    load: Arc<Mutex<Load>>,
+    sequencers: usize,
+}
+
+impl Drop for Room {
+    fn drop(&mut self) {
+        let mut load = self.load.lock();
+        load.requests -= 1;
+        load.sequencers -= self.sequencers;
+    }
+}
+
 /// The uncached sequencers of one request.
 struct Job {
     texts: Vec<String>,
     keys: Arc<KeySet>,
     reply: oneshot::Sender<Vec<Verification>>,
-    _room: OwnedSemaphorePermit,
+    _room: Room,
 }
 
 pub(crate) struct VerificationQueue {
     pub(crate) verifier: SequencerVerifier,
-    /// One permit for each sequencer that may wait.
-    room: Arc<Semaphore>,
+    requests_max: Option<usize>,
+    load: Arc<Mutex<Load>>,
     threads: Arc<Semaphore>,
     waiting: Mutex<Vec<Job>>,
 }
 
 impl VerificationQueue {
-    pub(crate) fn new(verifier: SequencerVerifier, room: Arc<Semaphore>) -> Arc<Self> {
-        Arc::new(Self { verifier, room, threads: spare_cores(), waiting: Mutex::default() })
+    pub(crate) fn new(verifier: SequencerVerifier, requests_max: Option<usize>) -> Arc<Self> {
+        let (load, waiting) = Default::default();
+        Arc::new(Self { verifier, requests_max, load, threads: spare_cores(), waiting })
     }
 
     /// Returns one result for each text, or `None` if the queue is full or the node is stopping.
@@ -40,12 +67,23 @@ impl VerificationQueue {
         texts: Vec<String>,
         keys: Arc<KeySet>,
     ) -> Option<Vec<Verification>> {
-        // Accept a request that fits only partly. Otherwise, one that is larger than the limit could never succeed.
-        let permits = texts.len().min(self.room.available_permits()).max(1);
-        let room = self.room.clone().try_acquire_many_owned(u32::try_from(permits).ok()?).ok()?;
+        let room = self.reserve(texts.len())?;
         let (reply, results) = oneshot::channel();
         self.push(Job { texts, keys, reply, _room: room });
         results.await.ok()
+    }
+
+    fn reserve(&self, sequencers: usize) -> Option<Room> {
+        let mut load = self.load.lock();
+        let has_room = match self.requests_max {
+            Some(max) => load.requests < max,
+            None => load.requests < REQUESTS_MAX || load.sequencers < SEQUENCERS_MAX,
+        };
+        has_room.then(|| {
+            load.requests += 1;
+            load.sequencers += sequencers;
+            Room { load: self.load.clone(), sequencers }
+        })
     }
 
     fn push(self: &Arc<Self>, job: Job) {

@@ -222,14 +222,38 @@ fn a_retired_key_is_valid_only_for_earlier_grants() {
 async fn a_full_verification_queue_refuses_until_it_drains() {
     let (signer, keys) = signer();
     let keys = std::sync::Arc::new(keys);
-    let queue = VerificationQueue::new(SequencerVerifier::new(16), tokio::sync::Semaphore::new(4).into());
+    let queue = VerificationQueue::new(SequencerVerifier::new(16), Some(1));
     let mut texts = vec!["forged".to_owned(); 20];
     texts[7] = signer.sign(&held_sequencer());
     let verify = || queue.verify(texts.clone(), keys.clone());
 
     let (first, second) = tokio::join!(verify(), verify());
-    let first = first.expect("a request may be larger than the limit");
+    let first = first.unwrap();
     assert_eq!(Vec::from_iter((0..20).filter(|at| first[*at].is_ok())), [7]);
     assert_eq!(second, None);
     assert_eq!(verify().await, Some(first));
+}
+
+/// 0.3.0 counted requests, with a default of 64, and 0.4.0 counted sequencers, with a default of 4,096.
+#[tokio::test]
+async fn the_verification_queue_admits_what_each_release_did() {
+    let keys = std::sync::Arc::new(signer().1);
+    for (limit, size, admitted) in [
+        (None, 256, 64),
+        (None, 1, 4_096),
+        (None, 10, 410),
+        (Some(8), 256, 8),
+        (Some(100), 256, 100),
+        (Some(8), 1, 8),
+    ] {
+        let queue = VerificationQueue::new(SequencerVerifier::new(16), limit);
+        let requests = (0..=admitted).map(|_| queue.verify(vec![String::new(); size], keys.clone()));
+        // Nothing is verified before this task yields, and a dropped request keeps its place until then.
+        let refused = requests.map(|request| futures_util::FutureExt::now_or_never(request).is_some());
+        assert_eq!(
+            Vec::from_iter(refused),
+            [vec![false; admitted], vec![true]].concat(),
+            "{limit:?}, {size}"
+        );
+    }
 }

@@ -12,6 +12,8 @@ class Relay:
     def __init__(self, targets, host="127.0.0.1", port=0):
         # A change to this list applies to new connections.
         self.targets = list(targets)
+        # The seconds by which responses are delayed, by target.
+        self.delays = {}
         self._passes_handshakes = threading.Event()
         self._passes_handshakes.set()
         # For each connection that is being forwarded, the index of its target and its start.
@@ -76,9 +78,12 @@ class Relay:
             def is_open():
                 return client not in self._dropped
 
-            responses = threading.Thread(
-                target=_copy, args=(node, client, lambda: self._passes_responses.wait() and is_open()), daemon=True
-            )
+            def passes_response():
+                if target in self.delays:
+                    time.sleep(self.delays[target])
+                return self._passes_responses.wait() and is_open()
+
+            responses = threading.Thread(target=_copy, args=(node, client, passes_response), daemon=True)
             responses.start()
             _copy(client, node, is_open)
             responses.join()

@@ -17,6 +17,7 @@ import locking  # noqa: F401
 import failures  # noqa: F401
 import checks  # noqa: F401
 import concurrent_checks  # noqa: F401
+import slow_nodes  # noqa: F401
 import security  # noqa: F401
 import inputs  # noqa: F401
 import proxies  # noqa: F401

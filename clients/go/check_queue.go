@@ -20,6 +20,7 @@ const (
 type checkQueue struct {
 	cluster    *cluster
 	hedgeDelay time.Duration
+	slowNode   *slowNodeDetector
 
 	mutex sync.Mutex
 	// waiting has the unsent checks, oldest first. Each belongs to a caller that is still waiting.
@@ -43,7 +44,8 @@ type pendingCheck struct {
 }
 
 func newCheckQueue(cluster *cluster, ttl time.Duration) *checkQueue {
-	return &checkQueue{cluster: cluster, hedgeDelay: renewHedgeDelay(ttl), itemsMax: checkItemsMax}
+	slowNode := &slowNodeDetector{transport: cluster.transport}
+	return &checkQueue{cluster: cluster, hedgeDelay: renewHedgeDelay(ttl), slowNode: slowNode, itemsMax: checkItemsMax}
 }
 
 func (q *checkQueue) check(ctx context.Context, request []byte) (CheckResult, error) {
@@ -119,6 +121,7 @@ func (q *checkQueue) take(refused []*pendingCheck) (batch []*pendingCheck) {
 
 // send answers the callers in a batch, or returns the batch if it must be split.
 func (q *checkQueue) send(batch []*pendingCheck) (refused []*pendingCheck) {
+	began := time.Now()
 	results, failure := q.call(batch)
 	if failure != nil && failure.isFinal() && len(batch) > 1 {
 		return batch
@@ -127,7 +130,7 @@ func (q *checkQueue) send(batch []*pendingCheck) (refused []*pendingCheck) {
 		failure = unreachable("the response has %d results for %d checks", len(results), len(batch))
 	}
 	if failure == nil {
-		q.noteSuccess()
+		q.noteSuccess(batch[0], time.Since(began))
 	}
 	for index, check := range batch {
 		if failure == nil {
@@ -168,9 +171,10 @@ func encodeChecks(batch []*pendingCheck) (operation string, body []byte) {
 	return "check", append(body, "]}"...)
 }
 
-func (q *checkQueue) noteSuccess() {
+func (q *checkQueue) noteSuccess(oldest *pendingCheck, took time.Duration) {
 	q.mutex.Lock()
 	defer q.mutex.Unlock()
+	q.slowNode.record(took, oldest.isAbandoned)
 	q.failure = nil
 	if q.itemsMax < checkItemsMax {
 		q.itemsMax++

@@ -13,6 +13,8 @@ const (
 	learnedMax = 16
 	// followInterval is how often the client tries to return to a leader that didn't respond.
 	followInterval = time.Minute
+	// settledTime replaces followInterval after the client has left a slow node, which may have been the leader.
+	settledTime = 10 * time.Minute
 	// After a failover, a client moves to the new leader at a random time between these two, which spreads the handshakes.
 	moveDelayMin, moveDelayMax = 2 * time.Second, 20 * time.Second
 )
@@ -86,6 +88,31 @@ func (m *members) reachableLocked() []*route {
 		}
 	}
 	return m.routes[:m.configured]
+}
+
+// othersLocked returns the reachable routes except for the preferred one.
+func (m *members) othersLocked() (others []*route) {
+	for _, route := range m.reachableLocked() {
+		if route.endpoint != m.preferred {
+			others = append(others, route)
+		}
+	}
+	return others
+}
+
+// alternatives returns the route that a call tries first, and those that could replace it.
+func (m *members) alternatives() (current *route, others []*route) {
+	current = m.list()[0]
+	m.mutex.Lock()
+	defer m.mutex.Unlock()
+	return current, m.othersLocked()
+}
+
+// settleAt prefers a node that has proved faster than the current one.
+func (m *members) settleAt(r *route) {
+	m.mutex.Lock()
+	defer m.mutex.Unlock()
+	m.preferred, m.followAt = r.endpoint, time.Now().Add(settledTime)
 }
 
 func (m *members) prefetch() {

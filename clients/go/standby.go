@@ -27,13 +27,19 @@ func (t *transport) keepStandby(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 		defer cancel()
 		// Any principal may make this call, and a follower answers it without the leader.
-		request := message{http.MethodPost, "/v1/me", http.Header{"Content-Type": {"application/json"}}, []byte("{}")}
-		if reply, failure := t.exchange(ctx, to, request, limits{}); failure == nil && reply.StatusCode == http.StatusOK {
+		if t.ping(ctx, to, "me", "{}") {
 			t.members.setStandby(to.endpoint)
 		} else {
 			t.members.setStandby("")
 		}
 	}()
+}
+
+// ping sends a request to one node, and reports whether it succeeded.
+func (t *transport) ping(ctx context.Context, to *route, operation, body string) bool {
+	request := message{http.MethodPost, "/v1/" + operation, http.Header{"Content-Type": {"application/json"}}, []byte(body)}
+	reply, failure := t.exchange(ctx, to, request, limits{})
+	return failure == nil && reply.StatusCode == http.StatusOK
 }
 
 // dueStandby returns the node that should get a standby request now, or nil.
@@ -52,12 +58,7 @@ func (m *members) dueStandby() *route {
 }
 
 func (m *members) chooseStandbyLocked() *route {
-	var others []*route
-	for _, route := range m.reachableLocked() {
-		if route.endpoint != m.preferred {
-			others = append(others, route)
-		}
-	}
+	others := m.othersLocked()
 	if index := indexOf(others, m.standby); index >= 0 {
 		return others[index]
 	}

@@ -1,7 +1,7 @@
 // @ts-check
 // Sends concurrent checks in batches. docs/internals/checks.md explains the rules, which all HTTP clients share.
 
-import { clearTimeout, nextTurn, setTimeout } from "./clock.js";
+import { clearTimeout, nextTurn, setTimeout, steadyNow } from "./clock.js";
 import { CALL_TIMEOUT_MS, renewHedgeDelay } from "./cluster.js";
 import { PalisadeError, UNAVAILABLE, unreachable } from "./errors.js";
 import { onAbort } from "./signals.js";
@@ -110,10 +110,12 @@ export class CheckQueue {
       signal: this.#inFlight.signal,
       onFailure: this.#note,
     };
+    const began = steadyNow();
     const outcome = batch.length === 1
       ? await this.#cluster.call("check_sequencer", requests, limits)
       : await this.#cluster.call("check", `{"items":[${requests}]}`, limits);
     if (outcome.body) {
+      this.#cluster.slowNode.record(steadyNow() - began, batch[0].isDone);
       this.#deliver(batch, "result" in outcome.body ? [outcome.body.result] : outcome.body.results);
     } else if (outcome.status && batch.length > 1) {
       this.#itemsMax = Math.floor(batch.length / 2);

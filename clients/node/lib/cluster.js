@@ -13,6 +13,7 @@ import { clearTimeout, setTimeout } from "./clock.js";
 import { isDenial, UNAVAILABLE, unreachable } from "./errors.js";
 import { now } from "./lease.js";
 import { Members } from "./members.js";
+import { SlowNodeDetector } from "./slow-node.js";
 import { Transport } from "./transport.js";
 
 /** The timeout of calls that don't wait in a lock's queue. It leaves time for several elections of a Raft leader. */
@@ -72,6 +73,7 @@ export class Cluster {
   constructor(settings) {
     this.#members = new Members(settings.endpoints);
     this.#transport = new Transport(settings);
+    this.slowNode = new SlowNodeDetector(this.#members, this.#transport);
     garbage.register(this, this.#transport);
   }
 

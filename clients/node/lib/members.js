@@ -9,6 +9,8 @@ import { steadyNow } from "./clock.js";
 const LEARNED_MAX = 16;
 /** How often the client tries to return to a leader that didn't respond. */
 const FOLLOW_INTERVAL_MS = 60_000;
+/** Replaces that time after the client has left a slow node, which may have been the leader. */
+const SETTLED_MS = 600_000;
 /** After a failover, a client moves to the new leader at a random time between these two, which spreads the handshakes. */
 const MOVE_DELAY_MIN_MS = 2_000;
 const MOVE_DELAY_MAX_MS = 20_000;
@@ -74,6 +76,12 @@ export class Members {
     this.#standbyAt = steadyNow() + randomBetween(STANDBY_INTERVAL_MS, 2 * STANDBY_INTERVAL_MS);
     const others = this.reachable().filter((node) => node.endpoint !== this.preferred);
     return others.find((node) => node.endpoint === this.standby) ?? others[this.#turn++ % others.length];
+  }
+
+  /** Prefers a node that has proved faster than the current one. @param {string} endpoint */
+  settleAt(endpoint) {
+    this.preferred = endpoint;
+    this.#followAt = steadyNow() + SETTLED_MS;
   }
 
   /**

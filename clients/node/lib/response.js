@@ -42,6 +42,7 @@ function parse(text) {
 function isSuccess(body, operation) {
   if (operation === "get_status") return typeof body?.cluster_id === "string";
   if (operation === "me") return typeof body?.principal === "string";
+  if (operation === "list_principals") return Array.isArray(body?.principals);
   if (operation === "check_sequencer") return typeof body?.result?.message === "string";
   if (operation === "check") return isListOfObjects(body?.results) && typeof body.results[0]?.message === "string";
   if (operation === "report_rejections") return isListOfObjects([body]);

@@ -36,6 +36,7 @@ export interface Cluster {
     content: string,
     limits: Limits,
   ): Promise<Success<Operation> | Failure>;
+  slowNode: import("./slow-node.js").SlowNodeDetector;
   keepStandby(signal: AbortSignal): Promise<void>;
 }
 

@@ -11,6 +11,7 @@ from ._errors import PalisadeError
 from ._http import PERMITS_MAX, Document
 from ._nodes import RESPONSE_SECONDS, Call, Nodes
 from ._outcome import Outcome
+from ._slow_node import SlowNodeDetector
 
 # A batch stays within a node's default limits.
 ITEMS_MAX, BYTES_MAX = 256, 128 << 10
@@ -39,6 +40,7 @@ class CheckQueue:
         # Shrinks when a node or a proxy refuses a batch.
         self._items_max = ITEMS_MAX
         self._has_timer = False
+        self._slow_node = SlowNodeDetector(nodes)
         # Explains a timeout. It is `None` if nothing has failed since the last response.
         self._failure: PalisadeError | None = None
 
@@ -107,12 +109,14 @@ class CheckQueue:
         return batch
 
     async def _send(self, batch: list[Check]) -> None:
+        began = monotonic()
         try:
             results = await self._ask([check.request for check in batch])
         except Exception as error:
             return self._fail(batch, error)
         if results is None:
             return self._split(batch)
+        self._slow_node.record(monotonic() - began, is_abandoned=batch[0] not in self._open)
         self._items_max = min(self._items_max + 1, ITEMS_MAX)
         for check, result in zip(batch, results, strict=True):
             self._remove(check)

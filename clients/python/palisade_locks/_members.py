@@ -10,6 +10,8 @@ from ._http import Document
 LEARNED_MAX = 16
 # How often the client tries to return to a leader that didn't respond.
 FOLLOW_SECONDS = 60
+# Replaces that time after the client has left a slow node, which may have been the leader.
+SETTLED_SECONDS = 600
 # After a failover, a client moves to the new leader at a random time in this range, which spreads the handshakes.
 MOVE_SECONDS = (2, 20)
 # The range of the time between two uses of the standby connection.
@@ -63,6 +65,10 @@ class Members:
             return self.standby
         self._turn += 1
         return others[self._turn % len(others)] if others else None
+
+    def settle_at(self, endpoint: str) -> None:
+        """Prefers a node that has proved faster than the current one."""
+        self.preferred, self._follow_at = endpoint, monotonic() + SETTLED_SECONDS
 
     def learn(self, named: Document) -> None:
         """Prefers the leader only if that is a configured endpoint, because other addresses may be unreachable from here."""

@@ -16,18 +16,19 @@ async def keep_standby(nodes: Nodes, endpoint: str) -> None:
     status = 0
     with contextlib.suppress(OSError, ValueError):
         async with asyncio.timeout(TIMEOUT_SECONDS):
-            status = await _ping(nodes, endpoint)
+            # Any principal may make this call, and a follower answers it without the leader.
+            status = await ping(nodes, endpoint, "me", b"{}")
     nodes.members.standby = endpoint if status == 200 else ""
 
 
-async def _ping(nodes: Nodes, endpoint: str) -> int:
+async def ping(nodes: Nodes, endpoint: str, operation: str, body: bytes) -> int:
+    """Sends a request to one node, and returns the status of the response."""
     pool = engine().pool
-    async with pool.permit(endpoint, "standby"):
+    async with pool.permit(endpoint, operation):
         connection = pool.take(endpoint, nodes.context, is_poll=False) or await nodes.open(endpoint)
         with contextlib.ExitStack() as cleanup:
             cleanup.callback(connection.close)
-            # Any principal may make this call, and a follower answers it without the leader.
-            status, _ = await connection.post("me", b"{}", nodes.members.token_base_for(endpoint))
+            status, _ = await connection.post(operation, body, nodes.members.token_base_for(endpoint))
             if status == 200:
                 cleanup.pop_all()
                 pool.put(connection)

@@ -35,6 +35,7 @@ impl Driver {
     pub(super) fn unbind(&mut self) {
         self.leader_generation = None;
         (self.unanswered_since, self.no_quorum_at) = (None, None);
+        self.slow_node.reset();
         self.queue.requeue_unanswered();
         for record in self.sessions.values_mut() {
             record.bound = false;

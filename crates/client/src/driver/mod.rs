@@ -11,6 +11,7 @@
 //!   [`grants`] acquires locks, and [`releases`] releases them.
 //! - [`binding`] resumes the sessions on a new stream or with a new leader. If the connected node doesn't respond,
 //!   [`leader_probe`] asks another node for the leader. [`standby`] keeps that stream open for the next failover.
+//!   If checks are slow, [`slow_node`] looks for a faster node.
 //! - [`timers`] sends keepalives and handles timeouts. [`denial`] fails waiting calls if no node accepts this client.
 //! - [`ending`] tells all callers and guards when the task ends, and [`watchdog`] reports ended leases while it can't run.
 //!
@@ -36,6 +37,7 @@ mod request_queue;
 mod requests;
 mod responses;
 mod session_state;
+mod slow_node;
 mod standby;
 mod timers;
 mod watchdog;
@@ -61,6 +63,7 @@ use self::pause_report::PauseReport;
 use self::process_health::ProcessHealth;
 use self::record::{Opening, SessionRecord};
 use self::request_queue::RequestQueue;
+use self::slow_node::SlowNodeDetector;
 use self::standby::Standby;
 
 pub(crate) use self::command::{Command, GrantSender, TimedCommand};
@@ -97,6 +100,7 @@ pub(crate) struct Driver {
     queue: RequestQueue,
     route: Route,
     standby: Standby,
+    slow_node: SlowNodeDetector,
     denials: Denials,
     /// By the number of the keepalive, which comes from `next_renewal`.
     renewals: BTreeMap<u64, Renewal>,
@@ -174,6 +178,7 @@ impl Driver {
             queue,
             route,
             standby: Standby::Off,
+            slow_node: SlowNodeDetector::default(),
             renewals: BTreeMap::new(),
             next_renewal: 1,
             expects_commands: false,
@@ -226,6 +231,12 @@ impl Driver {
                 }
                 event = link.next() => Next::Link(event),
                 event = probe.next() => Next::LeaderProbe(event),
+                faster = self.slow_node.faster_node() => {
+                    if let Some(address) = faster {
+                        self.move_to_faster_node(&address);
+                    }
+                    Next::Nothing
+                }
                 taken = commands.recv_many(&mut batch, BATCH_MAX), if has_handles && self.queue.accepts_more() => {
                     has_handles = taken > 0;
                     self.handle_commands(&mut batch);

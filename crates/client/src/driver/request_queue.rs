@@ -86,7 +86,7 @@ pub(super) struct CallOp {
 }
 
 impl Op {
-    fn is_check(&self) -> bool {
+    pub(super) fn is_check(&self) -> bool {
         matches!(self, Self::Call(call) if matches!(call.message, v1::request::Op::Check(_)))
     }
 

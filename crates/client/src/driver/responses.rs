@@ -43,6 +43,7 @@ impl Driver {
     fn handle_response(&mut self, response: v1::Response, now: Instant) {
         // If the tag is unknown, the request was queued again after a leader change. Its new copy gets its own response.
         let Some(in_flight) = self.queue.take_in_flight(response.tag) else { return };
+        self.time_check(&in_flight, now);
         let op = in_flight.op;
         if response.renewed
             && let Some(record) = session_of(&op).and_then(|session| self.sessions.get_mut(&session))

@@ -59,6 +59,15 @@ final class Attempt {
         }
     }
 
+    /** Sends a request whose result doesn't matter. */
+    boolean succeeds() {
+        try {
+            return send().kind() == Response.Kind.DONE;
+        } catch (PalisadeException unreachable) {
+            return false;
+        }
+    }
+
     /** Returns whether a node may have received the request. */
     boolean mayHaveArrived() {
         return mayHaveArrived;

@@ -24,7 +24,7 @@ final class CheckQueue {
         final CountDownLatch done = new CountDownLatch(1);
         Json result;
         RuntimeException error;
-        boolean isAbandoned;
+        volatile boolean isAbandoned;
 
         Check(String request) {
             this.request = request;
@@ -34,6 +34,7 @@ final class CheckQueue {
     private final Nodes nodes;
     private final long ttlMillis;
     private final BooleanSupplier isClosed;
+    private final SlowNodeDetector slowNode;
     /** The unsent checks, oldest first. Each belongs to a caller that is still waiting. */
     private final Deque<Check> waiting = new ArrayDeque<>();
     private int senders;
@@ -46,6 +47,7 @@ final class CheckQueue {
         this.nodes = nodes;
         this.ttlMillis = ttlMillis;
         this.isClosed = isClosed;
+        slowNode = new SlowNodeDetector(nodes);
     }
 
     Json check(String request, long timeoutMillis) throws InterruptedException {
@@ -86,6 +88,7 @@ final class CheckQueue {
         } catch (InterruptedException interrupted) {
             // Finish the check anyway. Otherwise, with timeouts below the hedge delay, the client would never leave a frozen node.
             synchronized (this) {
+                check.isAbandoned = true;
                 waiting.addFirst(check);
             }
             throw interrupted;
@@ -163,10 +166,13 @@ final class CheckQueue {
     /** Answers the callers in a batch, or returns the batch if it must be split. */
     private List<Check> send(List<Check> batch) throws InterruptedException {
         try {
+            Moment began = Moment.now();
             Response response = call(batch);
             failure = null;
             if (response.kind() == Response.Kind.DONE) {
+                boolean isAbandoned = batch.get(0).isAbandoned;
                 deliver(batch, response.body());
+                slowNode.record(began.ageMillis(), isAbandoned);
             } else if (batch.size() > 1) {
                 return batch;
             } else {

@@ -11,6 +11,8 @@ final class Members {
     private static final int LEARNED_MAX = 16;
     /** How often the client tries to return to a leader that didn't respond. */
     private static final long FOLLOW_MILLIS = 60_000;
+    /** Replaces that time after the client has left a slow node, which may have been the leader. */
+    private static final long SETTLED_MILLIS = 600_000;
     /** After a failover, a client moves to the new leader at a random time between these two, which spreads the handshakes. */
     private static final long MOVE_MILLIS_MIN = 2_000;
     private static final long MOVE_MILLIS_MAX = 20_000;
@@ -77,6 +79,12 @@ final class Members {
 
     synchronized void prefer(Endpoint endpoint) {
         preferred = endpoint;
+    }
+
+    /** Prefers a node that has proved faster than the current one. */
+    synchronized void settleAt(Endpoint endpoint) {
+        preferred = endpoint;
+        followAtMillis = created.ageMillis() + SETTLED_MILLIS;
     }
 
     boolean isLearned(Endpoint endpoint) {

@@ -41,6 +41,7 @@ record Response(Moment sent, int status, Json body) {
                 case "check" -> body.has("results")
                         && body.list("results", Json.class).stream().noneMatch(result -> CheckResult.of(result).message().isEmpty());
                 case Standby.OPERATION -> body.has("principal");
+                case SlowNodeDetector.OPERATION -> body.has("principals");
                 case Report.OPERATION -> true;
                 default -> body.has("granted") || body.has("lock") || body.has("revision");
             };

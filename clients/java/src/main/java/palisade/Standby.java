@@ -22,21 +22,13 @@ final class Standby {
             cancel();
             var next = new Attempt(nodes, endpoint, Request.of(OPERATION, "{}", ttlMillis, Request.Kind.IMMEDIATE));
             attempt = next;
-            nodes.threads.execute(() -> nodes.members.setStandby(succeeds(next) ? endpoint : null));
+            nodes.threads.execute(() -> nodes.members.setStandby(next.succeeds() ? endpoint : null));
         }
     }
 
     synchronized void cancel() {
         if (attempt != null) {
             attempt.cancel();
-        }
-    }
-
-    private static boolean succeeds(Attempt attempt) {
-        try {
-            return attempt.send().kind() == Response.Kind.DONE;
-        } catch (PalisadeException unreachable) {
-            return false;
         }
     }
 }

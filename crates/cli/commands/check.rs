@@ -1,9 +1,12 @@
 //! `palisade check`: asks the cluster whether a sequencer is still current.
 
-use std::io::Read;
+use std::path::Path;
 
+use anyhow::Context;
 use clap::{Args, ValueEnum};
 use palisade_core::limits::TOKEN_MAX;
+use palisade_core::sequencer_text;
+use palisade_host::input::read_text_from;
 use palisade_proto::convert::common::ended_word;
 use palisade_proto::convert::expected::enforce;
 use palisade_proto::v1;
@@ -50,22 +53,19 @@ enum ExpectedMode {
     Shared,
 }
 
-/// Maximum number of bytes to read from stdin. A sequencer has about 400, and more if the lock has a long name.
-const SEQUENCER_BYTES_MAX: u64 = 16 << 10;
-
 pub(crate) async fn run(globals: &Globals, arguments: &CheckArgs) -> Result<Exit, Failure> {
-    let mut sequencer = arguments.sequencer.clone();
-    if sequencer == "-" {
-        sequencer.clear();
-        std::io::stdin().lock().take(SEQUENCER_BYTES_MAX).read_to_string(&mut sequencer)?;
+    let mut text = arguments.sequencer.clone();
+    if text == "-" {
+        text = read_text_from(std::io::stdin().lock()).context("could not read the sequencer from stdin")?;
     }
+    let sequencer = text.trim().trim_start_matches('\u{feff}').trim_start();
     let mode = match arguments.mode {
         None => v1::Mode::Unspecified,
         Some(ExpectedMode::Exclusive) => v1::Mode::Exclusive,
         Some(ExpectedMode::Shared) => v1::Mode::Shared,
     };
     let item = v1::HttpCheckItem::try_from(v1::CheckSequencerRequest {
-        sequencer: sequencer.trim().to_owned(),
+        sequencer: sequencer.to_owned(),
         lock: arguments.lock.clone(),
         slot: arguments.slot,
         mode: mode.into(),
@@ -80,11 +80,43 @@ pub(crate) async fn run(globals: &Globals, arguments: &CheckArgs) -> Result<Exit
     let Some(result) = response.results.first() else {
         return Err(Failure::new(Exit::DEFECT, anyhow::anyhow!("the node returned no result")));
     };
-    Output::new(globals).print(|output| lines(output, result), &response)?;
+    Output::new(globals).print(|output| lines(output, result, sequencer), &response)?;
     Ok(if result.state() == State::Current { Exit::OK } else { Exit::NO })
 }
 
-fn lines(output: Output, result: &v1::CheckResult) -> String {
+/// Says what the text is if it doesn't have the form of a sequencer.
+fn malformed(text: &str) -> Option<String> {
+    let why = sequencer_text::parse(text).err()?;
+    let has_sequencer = |part: &str| sequencer_text::parse(part).is_ok();
+    let mut words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && !"-_.".contains(letter));
+    Some(if text.is_empty() {
+        "The sequencer is empty. PALISADE_SEQUENCER is only set for the command of `palisade lock`, so put it in single quotes \
+         there, as in: palisade lock orders -- sh -c 'palisade check \"$PALISADE_SEQUENCER\"'"
+            .to_owned()
+    } else if text.bytes().all(|byte| byte.is_ascii_digit()) {
+        "This looks like a fencing token. Pass its signed form, which `palisade lock` puts into PALISADE_SEQUENCER.".to_owned()
+    } else if Path::new(text).is_file() {
+        format!(
+            "This is the name of a file. To check its content, run: palisade check - < {}",
+            shell_words::quote(text)
+        )
+    } else if words.any(has_sequencer) {
+        "This contains a sequencer, but also other text, such as quotes or a header name. Pass only the sequencer.".to_owned()
+    } else if text.starts_with("eyJ") {
+        format!(
+            "This begins like a sequencer, but {why}. Check that it wasn't cut off or wrapped when it was copied."
+        )
+    } else {
+        format!(
+            "This is not a sequencer: {why}. A sequencer begins with eyJ, and `palisade lock` puts it into PALISADE_SEQUENCER."
+        )
+    })
+}
+
+fn lines(output: Output, result: &v1::CheckResult, sequencer: &str) -> String {
+    let malformed = malformed(sequencer);
+    let why = result.message.trim_start_matches("invalid sequencer: ");
+    let forged = format!("This isn't a sequencer of this cluster: {why}. Don't trust its content.");
     let mismatch = format!("The signature is valid, but {}.", result.message);
     let (word, tone, meaning) = match result.state() {
         State::Current => (
@@ -108,11 +140,10 @@ fn lines(output: Output, result: &v1::CheckResult) -> String {
             "The cluster doesn't know the key that signed this sequencer. The key belongs to another cluster, is too new, or \
              was deleted.",
         ),
-        State::InvalidSignature => (
-            "INVALID SIGNATURE",
-            Tone::Bad,
-            "The cluster didn't sign this sequencer. Don't trust its content.",
-        ),
+        State::InvalidSignature => match &malformed {
+            Some(explanation) => ("MALFORMED", Tone::Bad, explanation.as_str()),
+            None => ("INVALID SIGNATURE", Tone::Bad, forged.as_str()),
+        },
         State::WrongLock => ("WRONG LOCK", Tone::Bad, mismatch.as_str()),
         State::NeverGranted => ("NEVER GRANTED", Tone::Bad, "The cluster never granted this token."),
         State::Unspecified => (
@@ -158,7 +189,7 @@ mod tests {
             ended: v1::EndReason::Expired.into(),
             ..v1::CheckResult::default()
         };
-        let text = lines(Output::PLAIN, &result);
+        let text = lines(Output::PLAIN, &result, "");
         assert!(text.starts_with("STALE   orders/shard-7 token 33 < current 34, expired"), "{text}");
     }
 }

@@ -171,6 +171,35 @@ async fn an_empty_expectation_is_an_error() {
     assert_eq!(output.status.code(), Some(2));
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_program_tells_typos_from_forgeries() {
+    let setup = Setup::start(1).await;
+    let sequencer = setup.cases[0].request().sequencer;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let utf16 =
+        format!("\u{feff}{sequencer}\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
+    std::fs::write(file.path(), utf16).unwrap();
+    let forged = format!("{}.{}", sequencer.rsplit_once('.').unwrap().0, "A".repeat(86));
+    for (text, code, expected) in [
+        ("1797491150100009", 1, "fencing token"),
+        ("", 1, "is empty"),
+        (file.path().to_str().unwrap(), 1, "name of a file"),
+        (&format!("\"{sequencer}\""), 1, "other text"),
+        (&format!("Palisade-Sequencer: {sequencer}"), 1, "other text"),
+        (&sequencer[..100], 1, "cut off"),
+        ("orders", 1, "three parts"),
+        (&forged, 1, "signature doesn't match"),
+        (&format!("\u{feff}{sequencer}"), 0, "CURRENT"),
+        ("-", 0, "CURRENT"),
+    ] {
+        let output =
+            setup.live.palisade().args(["check", text]).stdin(file.reopen().unwrap()).output().unwrap();
+        let printed = String::from_utf8(output.stdout).unwrap();
+        assert!(printed.contains(expected) && output.status.code() == Some(code), "{text}: {printed}");
+        assert_eq!(printed.contains("INVALID SIGNATURE"), text == forged, "{printed}");
+    }
+}
+
 /// Returns the scope that expects the same as a request. A scope can't require a token, shared mode, or a slot above 0.
 fn scope_of(request: &v1::CheckSequencerRequest, own: Scope) -> Option<Scope> {
     let capacity = match (request.slot, request.capacity) {

@@ -29,14 +29,18 @@ const FAULTS: [(&str, &[&str]); 11] = [
             "shared_claim_and_write",
             "concurrent_writers",
             "marks_survive_reopening",
+            "check_then_write",
         ],
     ),
     ("accepts-unsigned", &["forged_sequencer", "unknown_key", "other_cluster"]),
     ("accepts-missing", &["missing_token"]),
     ("ignores-lock", &["wrong_lock"]),
     ("ignores-mode", &["shared_claim_and_write"]),
-    ("claims-nothing", &["claim_then_stale", "shared_claim_and_write", "marks_survive_reopening"]),
-    ("compares-first", &["concurrent_writers"]),
+    (
+        "claims-nothing",
+        &["claim_then_stale", "shared_claim_and_write", "marks_survive_reopening", "check_then_write"],
+    ),
+    ("compares-first", &["concurrent_writers", "check_then_write"]),
     (
         "writes-first",
         &[
@@ -46,14 +50,16 @@ const FAULTS: [(&str, &[&str]); 11] = [
             "shared_claim_and_write",
             "concurrent_writers",
             "marks_survive_reopening",
+            "check_then_write",
         ],
     ),
     ("forgets-marks", &["marks_survive_reopening"]),
-    ("answers500", &UNFENCED),
+    // An unexpected status is inconclusive in the last scenario.
+    ("answers500", UNFENCED.split_last().unwrap().1),
 ];
 
 /// The scenarios that a service without any check fails: all except those in which only the current holder writes.
-const UNFENCED: [&str; 13] = [
+const UNFENCED: [&str; 14] = [
     "stale_after_newer",
     "claim_then_stale",
     "identical_bytes",
@@ -67,6 +73,7 @@ const UNFENCED: [&str; 13] = [
     "shared_claim_and_write",
     "concurrent_writers",
     "marks_survive_reopening",
+    "check_then_write",
 ];
 
 /// How to call the service over HTTP or gRPC: the URL scheme, and the values of `--write`, `--claim` and `--read`.
@@ -163,7 +170,8 @@ async fn check_all_faults(api: &Api) {
             must_fail.iter().copied().collect(),
             "{fault:?}: {report:#}"
         );
-        assert!(scenarios_with(&report, "not_run").is_empty(), "{report:#}");
+        // Without a 412 for its late writes, the last scenario may stay unproven.
+        assert!(scenarios_with(&report, "not_run").is_empty() || fault == Some("answers500"), "{report:#}");
     }
 }
 
@@ -175,9 +183,9 @@ async fn scenarios_without_their_option_are_skipped() {
     let output = conform(&live, &service, &HTTP, &[]).await;
     let stdout = String::from_utf8(output.stdout).unwrap();
     assert_eq!(output.status.code(), Some(0), "{stdout}");
-    assert!(stdout.contains("13 passed, 0 failed, 2 skipped"), "{stdout}");
+    assert!(stdout.contains("14 passed, 0 failed, 2 skipped"), "{stdout}");
     assert!(stdout.contains("no --claim") && stdout.contains("no --restart"), "{stdout}");
-    // Each of the 13 scenarios contains a write of the current holder. If the service had accepted a late write,
+    // Each of the 14 scenarios contains a write of the current holder. If the service had accepted a late write,
     // the tokens of its stored orders would not be sorted.
     let tokens: Vec<u64> =
         service.orders().iter().map(|line| line.split(' ').next().unwrap().parse().unwrap()).collect();

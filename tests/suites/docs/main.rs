@@ -4,7 +4,7 @@
 //! write commands in a page. A page that needs more than `palisade dev` has a script with the same path below `setup/`.
 //! `inline.rs` checks the commands that pages mention within a sentence or a table.
 //!
-//! Needs: user namespaces, curl, jq, openssl, python3 with venv, strace, PostgreSQL, Redis, etcd, kubectl, Firefox and Chromium.
+//! Needs: user namespaces, curl, jq, openssl, python3 with venv, strace, PostgreSQL, Redis, etcd, kubectl, grpcurl, Firefox and Chromium.
 #![allow(clippy::unwrap_used, reason = "a failed test may panic")]
 
 mod compare;

@@ -24,9 +24,12 @@ pub(super) struct Holder {
     pub(super) sequencer: String,
 }
 
-/// A session that acquires the lock again for each holder.
+/// Acquires the lock again for each holder.
 pub(super) struct Holders {
     session: Session,
+    /// Waits for the lock while `session` still holds it. The two then change places.
+    waiter: Session,
+    run_id: u64,
     lock: LockName,
     held: Option<LockGuard>,
     /// Longest wait for the lock.
@@ -35,12 +38,13 @@ pub(super) struct Holders {
 
 impl Holders {
     pub(super) async fn new(client: &Client, lock: LockName, timeout: Duration) -> Result<Self, Failure> {
-        Ok(Self { session: client.open_session().await?, lock, held: None, timeout })
+        let (session, waiter) = (client.open_session().await?, client.open_session().await?);
+        Ok(Self { run_id: session.id().0, session, waiter, lock, held: None, timeout })
     }
 
     /// Returns a number that is unique for this run of the command.
     pub(super) fn run_id(&self) -> u64 {
-        self.session.id().0
+        self.run_id
     }
 
     /// Releases the lock and acquires it again, for the next holder.
@@ -53,10 +57,27 @@ impl Holders {
         self.acquire_next(self.session.lock(self.lock.clone()).shared()).await
     }
 
+    /// Releases the lock after `delay`, to a next holder that is already waiting. One log entry then ends one hold and begins
+    /// the other, which leaves the shortest possible time between them.
+    pub(super) async fn hand_over(&mut self, delay: Duration) -> Result<Holder, Failure> {
+        let acquiring = acquire(self.waiter.lock(self.lock.clone()), delay + self.timeout);
+        let releasing = async {
+            tokio::time::sleep(delay).await;
+            self.release().await
+        };
+        let ((guard, holder), ()) = tokio::try_join!(acquiring, releasing)?;
+        std::mem::swap(&mut self.session, &mut self.waiter);
+        self.held = Some(guard);
+        Ok(holder)
+    }
+
+    async fn release(&mut self) -> Result<(), Failure> {
+        let Some(held) = self.held.take() else { return Ok(()) };
+        held.release().await.map(drop).map_err(|error| Failure::new(Exit::UNAVAILABLE, error))
+    }
+
     async fn acquire_next(&mut self, request: AcquireBuilder) -> Result<Holder, Failure> {
-        if let Some(held) = self.held.take() {
-            held.release().await.map_err(|error| Failure::new(Exit::UNAVAILABLE, error))?;
-        }
+        self.release().await?;
         let (guard, holder) = acquire(request, self.timeout).await?;
         self.held = Some(guard);
         Ok(holder)

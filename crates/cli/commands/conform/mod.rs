@@ -6,6 +6,8 @@
 //!
 //! Read `scenarios.rs` first. The scenarios send their requests through `Subject`, which stands for the service under test.
 
+mod advice;
+mod check_then_write;
 mod holders;
 mod rejection;
 mod report;
@@ -38,6 +40,9 @@ This command writes to the service and takes the lock away from its other users,
 support TLS, so connect to the service directly rather than through a TLS proxy. Each write sends --body, with {id} replaced \
 by a new ID. With --read, the command also checks that the service stored the accepted writes in fencing token order and \
 stored none of the rejected ones.
+
+The last scenario hands the lock over between the service's check and its write. It is reported as unproven if no request could \
+be caught there, which doesn't count as a failure.
 
 HTTP/1.1: Specify each request as METHOD PATH. The sequencer is sent in the Palisade-Sequencer header.
 
@@ -156,7 +161,10 @@ async fn run_scenarios(subject: &mut Subject) -> Result<Vec<(Scenario, Verdict)>
             Some(reason) => Verdict::Skipped(reason),
             None => match scenario.run(subject).await {
                 Ok(()) => Verdict::Passed,
-                Err(ScenarioError::Service(reason)) => Verdict::Failed(reason),
+                Err(ScenarioError::Service { reason, advice }) => {
+                    Verdict::Failed { reason, advice: advice.unwrap_or(scenario.description().advice) }
+                }
+                Err(ScenarioError::Unproven(reason)) => Verdict::Unproven(reason),
                 Err(ScenarioError::Cluster(failure)) => return Err(failure),
             },
         };

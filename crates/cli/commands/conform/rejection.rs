@@ -2,11 +2,12 @@
 
 use tonic::Code;
 
-use super::subject::{Outcome, failed};
+use super::advice;
+use super::subject::{Outcome, failed, failed_with};
 use super::wire::{Protocol, Response, Status, code_name};
 
 /// The status codes that are correct for one kind of rejection. The service may return any of them.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Rejection {
     http: &'static [u16],
     grpc: &'static [Code],
@@ -42,11 +43,16 @@ impl Rejection {
             return Ok(());
         }
         let expected = self.names(status.protocol());
-        Err(failed(if status.is_success() {
-            format!("{what} was accepted ({status}), but must be rejected with {expected}")
-        } else {
-            format!("{what} was rejected with {status} instead of {expected}")
-        }))
+        if status.is_success() {
+            return Err(failed(format!(
+                "{what} was accepted ({status}), but must be rejected with {expected}"
+            )));
+        }
+        let advice = match self {
+            Self::MALFORMED if Self::INVALID_SIGNATURE.matches(status) => advice::FORM_FIRST,
+            _ => advice::of_other_status(status),
+        };
+        Err(failed_with(advice, format!("{what} was rejected with {status} instead of {expected}")))
     }
 
     fn names(self, protocol: Protocol) -> String {

@@ -1,20 +1,39 @@
 //! Formats the results of `palisade conform` as text and as JSON. That command tests whether a service rejects stale and
 //! forged tokens.
 
+use std::collections::HashMap;
+
 use serde_json::{Value, json};
 
 use super::scenarios::Scenario;
 use crate::display::columns::{self, with_prose};
 use crate::output::{Output, Tone};
 
+const UNPROVEN: &str = "This run doesn't show whether the service compares the token in the same transaction as the write. To find \
+    out, add a pause of 50 ms to writes but not to claims, right before that transaction, and run this command with --claim and \
+    --read.";
+
 /// The result of a scenario.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Passed,
-    /// The text says what the service did wrong.
-    Failed(String),
+    Failed {
+        /// What the service did wrong.
+        reason: String,
+        advice: &'static str,
+    },
+    /// The text says why the scenario couldn't cause the situation that it tests.
+    Unproven(&'static str),
     /// The text says why the scenario didn't run, for example "no --claim".
     Skipped(&'static str),
+}
+
+#[derive(Default)]
+struct Counts {
+    passed: usize,
+    failed: usize,
+    skipped: usize,
+    unproven: usize,
 }
 
 /// Everything that the command prints.
@@ -27,18 +46,39 @@ pub(super) struct Report {
 impl Report {
     /// Returns whether no scenario failed.
     pub(super) fn is_ok(&self) -> bool {
-        let [_, failed, _] = self.counts();
-        failed == 0
+        self.counts().failed == 0
     }
 
-    /// Returns the numbers of passed, failed and skipped scenarios.
-    fn counts(&self) -> [usize; 3] {
-        let count = |which: fn(&Verdict) -> bool| self.verdicts.iter().filter(|(_, one)| which(one)).count();
-        [
-            count(|verdict| matches!(verdict, Verdict::Passed)),
-            count(|verdict| matches!(verdict, Verdict::Failed(_))),
-            count(|verdict| matches!(verdict, Verdict::Skipped(_))),
-        ]
+    fn counts(&self) -> Counts {
+        let mut counts = Counts::default();
+        for (_, verdict) in &self.verdicts {
+            match verdict {
+                Verdict::Passed => counts.passed += 1,
+                Verdict::Failed { .. } => counts.failed += 1,
+                Verdict::Skipped(_) => counts.skipped += 1,
+                Verdict::Unproven(_) => counts.unproven += 1,
+            }
+        }
+        counts
+    }
+
+    /// Returns a paragraph for each scenario that needs the user's attention.
+    fn advice(&self) -> Vec<String> {
+        let mut first_with = HashMap::new();
+        let mut paragraphs = Vec::new();
+        for (scenario, verdict) in &self.verdicts {
+            let name = scenario.description().name;
+            let advice = match verdict {
+                Verdict::Failed { advice, .. } => *advice,
+                Verdict::Unproven(_) => UNPROVEN,
+                Verdict::Passed | Verdict::Skipped(_) => continue,
+            };
+            let first = *first_with.entry(advice).or_insert(name);
+            let paragraph =
+                if first == name { format!("{name}: {advice}") } else { format!("{name}: See {first}.") };
+            paragraphs.push(columns::sentence(paragraph));
+        }
+        paragraphs
     }
 
     pub(super) fn to_text(&self, output: Output) -> String {
@@ -46,7 +86,8 @@ impl Report {
             let description = scenario.description();
             let (word, details) = match verdict {
                 Verdict::Passed => ("passed", description.summary.to_owned()),
-                Verdict::Failed(reason) => ("FAILED", reason.clone()),
+                Verdict::Failed { reason, .. } => ("FAILED", reason.clone()),
+                Verdict::Unproven(reason) => ("unproven", format!("{} ({reason})", description.summary)),
                 Verdict::Skipped(reason) => ("skipped", format!("{} ({reason})", description.summary)),
             };
             [word.to_owned(), description.name.to_owned(), details]
@@ -54,18 +95,15 @@ impl Report {
         let table = with_prose(["RESULT", "SCENARIO", "DETAILS"], rows);
         // Add the color after the layout. The table would count the escape sequences as part of the column width.
         let mut text = table.replace("\nFAILED ", &format!("\n{} ", output.paint(Tone::Bad, "FAILED")));
-        text.push('\n');
-        for (scenario, verdict) in &self.verdicts {
-            if matches!(verdict, Verdict::Failed(_)) {
-                let description = scenario.description();
-                let advice = format!("{}: {}", description.name, description.advice);
-                text.push_str(&format!("\n{}", columns::sentence(advice)));
-            }
+        text.push_str("\n\n");
+        let advice = self.advice();
+        if !advice.is_empty() {
+            text.push_str(&format!("{}\n\n", advice.join("\n")));
         }
-        let [passed, failed, skipped] = self.counts();
-        let gap = if failed == 0 { "" } else { "\n" };
+        let Counts { passed, failed, skipped, unproven } = self.counts();
+        let unproven = if unproven == 0 { String::new() } else { format!(", {unproven} unproven") };
         format!(
-            "{text}{gap}\n{}, lock {}: {passed} passed, {failed} failed, {skipped} skipped",
+            "{text}{}, lock {}: {passed} passed, {failed} failed, {skipped} skipped{unproven}",
             self.url, self.lock
         )
     }
@@ -77,8 +115,9 @@ impl Report {
             let description = scenario.description();
             let (result, got, advice) = match verdict {
                 Verdict::Passed => ("right", None, None),
-                Verdict::Failed(reason) => ("wrong", Some(reason.as_str()), Some(description.advice)),
-                Verdict::Skipped(reason) => ("not_run", Some(*reason), None),
+                Verdict::Failed { reason, advice } => ("wrong", Some(reason.clone()), Some(*advice)),
+                Verdict::Skipped(reason) => ("not_run", Some((*reason).to_owned()), None),
+                Verdict::Unproven(reason) => ("not_run", Some(format!("unproven: {reason}")), Some(UNPROVEN)),
             };
             json!({
                 "name": description.name,
@@ -88,14 +127,14 @@ impl Report {
                 "advice": advice,
             })
         });
-        let [passed, failed, skipped] = self.counts();
+        let Counts { passed, failed, skipped, unproven } = self.counts();
         json!({
             "url": self.url,
             "lock": self.lock,
             "ok": self.is_ok(),
             "right": passed,
             "wrong": failed,
-            "not_run": skipped,
+            "not_run": skipped + unproven,
             "scenarios": scenarios.collect::<Vec<_>>(),
         })
     }

@@ -4,6 +4,7 @@
 //! `subject.next_holder()` acquires the lock anew, so it returns a holder with a higher token and makes the earlier ones stale.
 //! The second argument of `expect_claim` and `write_same` is the expected rejection, or `None` if the service must accept.
 
+use super::check_then_write;
 use super::rejection::Rejection;
 use super::subject::{Outcome, Subject};
 
@@ -25,6 +26,7 @@ pub(super) enum Scenario {
     SharedClaimAndWrite,
     ConcurrentWriters,
     MarksSurviveReopening,
+    CheckThenWrite,
 }
 
 /// The texts that the report shows for a scenario.
@@ -42,7 +44,7 @@ const fn describe(name: &'static str, summary: &'static str, advice: &'static st
 
 impl Scenario {
     /// All scenarios, in the order in which they run.
-    pub(super) const ALL: [Self; 15] = [
+    pub(super) const ALL: [Self; 16] = [
         Self::CurrentToken,
         Self::EqualToken,
         Self::StaleAfterNewer,
@@ -58,6 +60,7 @@ impl Scenario {
         Self::SharedClaimAndWrite,
         Self::ConcurrentWriters,
         Self::MarksSurviveReopening,
+        Self::CheckThenWrite,
     ];
 
     pub(super) const fn description(self) -> Description {
@@ -76,7 +79,8 @@ impl Scenario {
             Self::StaleAfterNewer => describe(
                 "stale_after_newer",
                 "a paused holder continues after its successor wrote",
-                "Store the highest accepted token, and compare with it in the transaction that writes.",
+                "Store the highest accepted token, and compare with it in the transaction that writes. If you verify by RPC, \
+                 also reject each `result.state` other than `current`.",
             ),
             Self::ClaimThenStale => describe(
                 "claim_then_stale",
@@ -106,7 +110,8 @@ impl Scenario {
             Self::ForgedSequencer => describe(
                 "forged_sequencer",
                 "a sequencer was changed or signed by somebody else",
-                "Verify the signature before you use the content.",
+                "Verify the signature before you use the content. The RPC returns status 200 for a forgery too, so read \
+                 `result.state`.",
             ),
             Self::UnknownKey => describe(
                 "unknown_key",
@@ -122,13 +127,13 @@ impl Scenario {
             Self::WrongLock => describe(
                 "wrong_lock",
                 "the holder of another lock writes",
-                "Compare `sub` with the name of the lock that protects the data.",
+                "Compare `sub` with the name of the lock that protects the data, or pass that name as `lock` in the RPC.",
             ),
             Self::SharedClaimAndWrite => describe(
                 "shared_claim_and_write",
                 "a shared holder can't write, but its claim stops earlier writers",
-                "Check `mode`. Only exclusive holders (`x`) may write, unless the resource is designed for \
-                 shared writers.",
+                "Let only exclusive holders write: compare `mode` with `x`, or pass `exclusive` in the RPC. The claim of a \
+                 shared holder must raise the high-water mark. If shared holders may write, pass --shared-writers.",
             ),
             Self::ConcurrentWriters => describe(
                 "concurrent_writers",
@@ -140,6 +145,13 @@ impl Scenario {
                 "marks_survive_reopening",
                 "the service is restarted between a claim and a stale write",
                 "Store the high-water marks together with the data, and don't start without them.",
+            ),
+            Self::CheckThenWrite => describe(
+                "check_then_write",
+                "the lock changes hands between the check and the write",
+                "The holder can lose its lock after any check, so compare the token in the same transaction as the write. \
+                 For example, begin each write and claim with `UPDATE marks SET token = :token WHERE token <= :token`, and \
+                 return 412 or FAILED_PRECONDITION if that changes no row.",
             ),
         }
     }
@@ -173,6 +185,7 @@ impl Scenario {
             Self::SharedClaimAndWrite => shared_claim_and_write(subject).await,
             Self::ConcurrentWriters => concurrent_writers(subject).await,
             Self::MarksSurviveReopening => marks_survive_reopening(subject).await,
+            Self::CheckThenWrite => check_then_write::run(subject).await,
         }?;
         subject.check_stored().await
     }
@@ -303,7 +316,7 @@ async fn shared_claim_and_write(subject: &mut Subject) -> Outcome {
     let old = subject.next_holder().await?;
     subject.expect_accepted(&old, "the write of the first holder").await?;
     let reader = subject.next_shared_holder().await?;
-    subject.expect_claim(&reader, None, "the claim of a shared holder").await?;
+    subject.expect_shared_claim(&reader, "the claim of a shared holder").await?;
     subject.expect_rejected(&reader, Rejection::WRONG_MODE, "the write of a shared holder").await?;
     if subject.claim.is_some() {
         subject.expect_rejected(&old, Rejection::STALE, "a write after the claim of a shared holder").await?;
@@ -343,7 +356,7 @@ mod tests {
     fn scenarios_have_the_same_names_as_in_the_library() {
         let library = include_str!("../../../fence/src/conformance/mod.rs");
         // These scenarios exist only here, not in `palisade_fence::conformance`.
-        let own = ["current_token", "malformed", "unknown_key"];
+        let own = ["current_token", "malformed", "unknown_key", "check_then_write"];
         for scenario in Scenario::ALL {
             let name = scenario.description().name;
             assert!(own.contains(&name) || library.contains(name), "{name}");

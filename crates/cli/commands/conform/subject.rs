@@ -13,6 +13,7 @@ use tokio::process::Command;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use super::advice;
 use super::holders::{Forger, Holder, Holders};
 use super::rejection::Rejection;
 use super::wire::{Call, Response, Service, Status};
@@ -27,10 +28,12 @@ const FENCE_PATIENCE: Duration = Duration::from_secs(1);
 /// Placeholder for the ID of a write.
 pub(super) const ID: &str = "{id}";
 
-/// The reason why a scenario failed.
+/// The reason why a scenario didn't pass.
 pub(super) enum ScenarioError {
-    /// The service behaved incorrectly.
-    Service(String),
+    /// The service behaved incorrectly. The `advice` replaces that of the scenario.
+    Service { reason: String, advice: Option<&'static str> },
+    /// The scenario couldn't cause the situation that it tests, for this reason.
+    Unproven(&'static str),
     /// The cluster failed, which says nothing about the service.
     Cluster(Failure),
 }
@@ -44,7 +47,28 @@ impl From<Failure> for ScenarioError {
 pub(super) type Outcome = Result<(), ScenarioError>;
 
 pub(super) fn failed(reason: impl Into<String>) -> ScenarioError {
-    ScenarioError::Service(reason.into())
+    ScenarioError::Service { reason: reason.into(), advice: None }
+}
+
+/// Returns a failure whose cause isn't the mistake that the scenario looks for.
+pub(super) fn failed_with(advice: &'static str, reason: impl Into<String>) -> ScenarioError {
+    ScenarioError::Service { reason: reason.into(), advice: Some(advice) }
+}
+
+fn no_response(reason: String) -> ScenarioError {
+    failed_with(advice::NO_RESPONSE, reason)
+}
+
+/// Fails unless the service has accepted a request of the current holder.
+fn check_accepted(what: &str, response: &Response) -> Outcome {
+    let status = response.status;
+    if status.is_success() {
+        return Ok(());
+    }
+    Err(failed_with(
+        advice::of_valid_request(status),
+        format!("{what} was rejected: {status} {}", brief(&response.body)),
+    ))
 }
 
 /// A write that was sent to the service.
@@ -105,11 +129,7 @@ impl Subject {
     /// Sends a write that the service must accept.
     pub(super) async fn expect_accepted(&mut self, holder: &Holder, what: &str) -> Outcome {
         let response = self.write_as(holder.token, &[&holder.sequencer]).await?;
-        let (token, status) = (holder.token, response.status);
-        if status.is_success() {
-            return Ok(());
-        }
-        Err(failed(format!("{what} with token {token} was rejected: {status} {}", brief(&response.body))))
+        check_accepted(&format!("{what} with token {}", holder.token), &response)
     }
 
     /// Sends a write that the service must reject.
@@ -142,16 +162,23 @@ impl Subject {
         what: &str,
     ) -> Outcome {
         let Some(call) = &self.claim else { return Ok(()) };
-        let response = self.service.send(call, &[&holder.sequencer], String::new()).await.map_err(failed)?;
-        let (token, status) = (holder.token, response.status);
+        let response =
+            self.service.send(call, &[&holder.sequencer], String::new()).await.map_err(no_response)?;
+        let what = format!("{what} with token {}", holder.token);
         match rejection {
-            Some(rejection) => rejection.check(&format!("{what} with token {token}"), &response),
-            None if status.is_success() => Ok(()),
-            None => Err(failed(format!(
-                "{what} with token {token} was rejected: {status} {}",
-                brief(&response.body)
-            ))),
+            Some(rejection) => rejection.check(&what, &response),
+            None => check_accepted(&what, &response),
         }
+    }
+
+    /// Sends the claim of a shared holder, which the service must accept. Does nothing without `--claim`.
+    pub(super) async fn expect_shared_claim(&self, holder: &Holder, what: &str) -> Outcome {
+        self.expect_claim(holder, None, what).await.map_err(|error| match error {
+            ScenarioError::Service { reason, advice } if advice != Some(advice::NO_RESPONSE) => {
+                failed_with(advice::SHARED_CLAIM, reason)
+            }
+            other => other,
+        })
     }
 
     /// Sends a write that always has the same body. The service must accept it, or reject it if `rejection` is set.
@@ -164,27 +191,25 @@ impl Subject {
         what: &str,
     ) -> Outcome {
         let body = self.body.replace(ID, &format!("conform-{}-same", self.holders.run_id()));
-        let response = self.service.send(&self.write, &[&holder.sequencer], body).await.map_err(failed)?;
+        let response =
+            self.service.send(&self.write, &[&holder.sequencer], body).await.map_err(no_response)?;
         match rejection {
             Some(rejection) => rejection.check(what, &response),
-            None if response.status.is_success() => Ok(()),
-            None => {
-                Err(failed(format!("{what} was rejected: {} {}", response.status, brief(&response.body))))
-            }
+            None => check_accepted(what, &response),
         }
     }
 
     async fn write_as(&mut self, token: u64, sequencers: &[&str]) -> Result<Response, ScenarioError> {
         let (id, body) = self.next_body();
         let sent = Instant::now();
-        let response = self.service.send(&self.write, sequencers, body).await.map_err(failed)?;
+        let response = self.service.send(&self.write, sequencers, body).await.map_err(no_response)?;
         let is_accepted = response.status.is_success();
         self.sent.push(Sent { id, token, is_accepted, is_unknown: false, sent, responded: Instant::now() });
         Ok(response)
     }
 
     /// Returns a new write ID, and the body that contains it.
-    fn next_body(&mut self) -> (String, String) {
+    pub(super) fn next_body(&mut self) -> (String, String) {
         self.writes += 1;
         // All IDs have the same length, so that none is a prefix of another.
         let id = format!("conform-{}-{:06}", self.holders.run_id(), self.writes);
@@ -209,19 +234,21 @@ impl Subject {
         let mut responses = Vec::new();
         while let Some(raced) = racers.join_next().await {
             let raced = raced.map_err(|error| Failure::from(anyhow::Error::from(error)))?;
-            responses.extend(raced.map_err(failed)?);
+            responses.extend(raced.map_err(no_response)?);
         }
         for (sent, status) in &responses {
             let is_unknown = Rejection::ENDED.matches(*status)
                 && responses.iter().any(|(newer, _)| sent.has_delayed(newer));
             if !sent.is_accepted && !is_unknown && !Rejection::RACE.matches(*status) {
-                return Err(failed(format!(
+                let reason = format!(
                     "a concurrent write with token {} got the unexpected response {status}",
                     sent.token
-                )));
+                );
+                return Err(failed_with(advice::of_other_status(*status), reason));
             }
             if sent.token == newest && Rejection::STALE.matches(*status) {
-                return Err(failed(format!("the newest holder with token {newest} was rejected as stale")));
+                let reason = format!("the newest holder with token {newest} was rejected as stale");
+                return Err(failed_with(advice::of_valid_request(*status), reason));
             }
             self.sent.push(Sent { is_unknown, ..sent.clone() });
         }
@@ -243,9 +270,12 @@ impl Subject {
     pub(super) async fn check_stored(&mut self) -> Outcome {
         let sent = std::mem::take(&mut self.sent);
         let Some(call) = &self.read else { return Ok(()) };
-        let response = self.service.send(call, &[], String::new()).await.map_err(failed)?;
+        let response = self.service.send(call, &[], String::new()).await.map_err(no_response)?;
         if !response.status.is_success() {
-            return Err(failed(format!("the request of --read failed: {}", response.status)));
+            return Err(failed_with(
+                advice::READ,
+                format!("the request of --read failed: {}", response.status),
+            ));
         }
         // The response lists the writes in the order in which they were stored. So the offsets of their IDs in the response
         // give that order, whatever the format of the response is.
@@ -255,10 +285,16 @@ impl Subject {
             match (write.is_accepted || (write.is_unknown && offset.is_some()), offset) {
                 (true, Some(offset)) => drop(tokens_by_offset.insert(offset, token)),
                 (true, None) => {
-                    return Err(failed(format!("a write with token {token} was accepted, but isn't stored")));
+                    return Err(failed_with(
+                        advice::NOT_STORED,
+                        format!("a write with token {token} was accepted, but isn't stored"),
+                    ));
                 }
                 (false, Some(_)) => {
-                    return Err(failed(format!("a write with token {token} was rejected, but is stored")));
+                    return Err(failed_with(
+                        advice::STORED_ANYWAY,
+                        format!("a write with token {token} was rejected, but is stored"),
+                    ));
                 }
                 (false, None) => {}
             }
@@ -279,16 +315,20 @@ impl Subject {
         let mut shell = Command::new("sh");
         shell.args(["-c", command]).stdin(Stdio::null()).stdout(Stdio::null()).kill_on_drop(true);
         let ended = timeout(RESTART_TIMEOUT, shell.status()).await;
-        let ended = ended
-            .map_err(|_| failed(format!("the command of --restart took longer than {RESTART_TIMEOUT:?}")))?;
+        let ended = ended.map_err(|_| {
+            failed_with(
+                advice::RESTART,
+                format!("the command of --restart took longer than {RESTART_TIMEOUT:?}"),
+            )
+        })?;
         let status = ended.map_err(Failure::from)?;
         if !status.success() {
-            return Err(failed(format!("the command of --restart failed: {status}")));
+            return Err(failed_with(advice::RESTART, format!("the command of --restart failed: {status}")));
         }
         let deadline = Instant::now() + RESTART_TIMEOUT;
         while let Err(error) = self.service.check_listening().await {
             if Instant::now() >= deadline {
-                return Err(failed(format!("the service didn't start again: {error}")));
+                return Err(failed_with(advice::RESTART, format!("the service didn't start again: {error}")));
             }
             sleep(POLL_INTERVAL).await;
         }

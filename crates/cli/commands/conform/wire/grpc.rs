@@ -11,7 +11,9 @@ use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::metadata::MetadataMap;
 use tonic::transport::Endpoint;
 use tonic::{Code, Request, Status, Streaming};
+use tower::ServiceExt;
 
+use super::body::{Pause, body};
 use super::{RESPONSE_BYTES_MAX, Response, Status as ResponseStatus};
 
 pub(super) async fn exchange(
@@ -19,13 +21,18 @@ pub(super) async fn exchange(
     path: PathAndQuery,
     headers: HeaderMap,
     message: Vec<u8>,
+    mut pause: Option<Pause>,
 ) -> anyhow::Result<Response> {
     let endpoint = Endpoint::from_shared(format!("http://{}", names::reachable(address).await))?;
     let channel = endpoint.origin(format!("http://{address}").parse()?).connect().await?;
+    // tonic sends only whole messages, so this replaces the body that it has built.
+    let framed = frame(&message)?;
+    let channel = channel
+        .map_request(move |request: http::Request<_>| request.map(|_| body(framed.clone(), pause.take())));
     let mut client = Grpc::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
     client.ready().await?;
     let metadata = MetadataMap::from_headers(headers);
-    let request = Request::from_parts(metadata, Extensions::new(), Bytes::from(message));
+    let request = Request::from_parts(metadata, Extensions::new(), Bytes::new());
     // On the wire, a unary response is a stream with one message. So this call works for both kinds of methods.
     let collected = match client.server_streaming(request, path, Raw).await {
         Ok(response) => collect(response.into_inner()).await,
@@ -42,6 +49,11 @@ pub(super) async fn exchange(
             Ok(Response { status: ResponseStatus::Grpc(status.code()), body: status.message().to_owned() })
         }
     }
+}
+
+/// Puts the prefix of an uncompressed gRPC message before it.
+fn frame(message: &[u8]) -> anyhow::Result<Bytes> {
+    Ok([&[0], &u32::try_from(message.len())?.to_be_bytes()[..], message].concat().into())
 }
 
 async fn collect(mut messages: Streaming<Bytes>) -> Result<Vec<u8>, Status> {

@@ -2,13 +2,14 @@
 
 use std::pin::pin;
 
-use http::header::HOST;
-use http::{HeaderMap, Method, Request};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::Bytes;
+use http::header::{CONNECTION, CONTENT_LENGTH, HOST};
+use http::{HeaderMap, HeaderValue, Method, Request};
+use http_body_util::{BodyExt, Limited};
 use hyper_util::rt::TokioIo;
 use palisade_host::{Net, TcpNet};
+use tonic::body::Body;
 
+use super::body::{Pause, body};
 use super::{RESPONSE_BYTES_MAX, Response, Status, Url};
 
 pub(super) fn request(
@@ -16,10 +17,16 @@ pub(super) fn request(
     method: &Method,
     path: &str,
     mut headers: HeaderMap,
-    body: String,
-) -> anyhow::Result<Request<Full<Bytes>>> {
+    text: String,
+    pause: Option<Pause>,
+) -> anyhow::Result<Request<Body>> {
     headers.insert(HOST, url.host.clone());
-    let mut request = Request::new(Full::new(Bytes::from(body)));
+    if pause.is_some() {
+        headers.insert(CONTENT_LENGTH, text.len().into());
+        // Otherwise Go's server would hold back the response of a handler that ignores the body until the body has ended.
+        headers.insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    let mut request = Request::new(body(text.into(), pause));
     *request.method_mut() = method.clone();
     *request.uri_mut() = format!("{}{path}", url.prefix).parse()?;
     *request.headers_mut() = headers;
@@ -27,7 +34,7 @@ pub(super) fn request(
 }
 
 /// Sends a request on a new connection.
-pub(super) async fn exchange(address: &str, request: Request<Full<Bytes>>) -> anyhow::Result<Response> {
+pub(super) async fn exchange(address: &str, request: Request<Body>) -> anyhow::Result<Response> {
     let stream = TcpNet.connect(address).await?;
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     let mut response = pin!(async {

@@ -2,6 +2,7 @@
 //!
 //! `Service::send` takes a `Call` and returns a `Response`. These types cover both protocols, so each scenario works with either.
 
+mod body;
 mod grpc;
 mod http;
 mod message;
@@ -15,6 +16,8 @@ use palisade_fence::service::SEQUENCER_HEADER;
 use palisade_host::{Net, TcpNet};
 use tokio::time::timeout;
 use tonic::Code;
+
+pub(super) use self::body::Pause;
 
 /// Maximum size of a response.
 const RESPONSE_BYTES_MAX: usize = 8 << 20;
@@ -216,16 +219,27 @@ impl Service {
         sequencers: &[&str],
         body: String,
     ) -> Result<Response, String> {
+        self.send_with(call, sequencers, body, None).await
+    }
+
+    /// Does the same as [`Self::send`], but can withhold the end of the body.
+    pub(super) async fn send_with(
+        &self,
+        call: &Call,
+        sequencers: &[&str],
+        body: String,
+        pause: Option<Pause>,
+    ) -> Result<Response, String> {
         let headers = self.headers(sequencers)?;
         let exchange = async {
             match call {
                 Call::Http { method, path } => {
-                    let request = http::request(&self.url, method, path, headers, body)?;
+                    let request = http::request(&self.url, method, path, headers, body, pause)?;
                     http::exchange(&self.url.address, request).await
                 }
                 Call::Grpc(path) => {
                     let message = message::encode(&body).map_err(anyhow::Error::msg)?;
-                    grpc::exchange(&self.url.address, path.clone(), headers, message).await
+                    grpc::exchange(&self.url.address, path.clone(), headers, message, pause).await
                 }
             }
         };

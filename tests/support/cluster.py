@@ -229,7 +229,7 @@ class Cluster:
         """Calls an operation as root, and repeats it after temporary errors. Raises `CallFailed` for other errors."""
         deadline = time.monotonic() + 60
         for node in itertools.cycle(self._running()):
-            send = self._read if operation.startswith(("get_", "list_")) else self.request
+            send = self._read if operation.startswith(("get_", "list_", "check")) else self.request
             status, document = send(node, f"/v1/{operation}", fields)
             if status < 300:
                 return document

@@ -23,8 +23,7 @@ def conform(cluster):
     """Returns a function that runs the command, and returns its scenarios by name."""
 
     def check(**fields):
-        # Unlike `call`, this keeps its connections. A handshake for each check would take most of the window.
-        return cluster._read(0, "/v1/check_sequencer", fields)[1]["result"]
+        return cluster.call("check_sequencer", **fields)["result"]
 
     def run(kind, serve=over_http, window=WINDOW, change=lambda options: options):
         with serve(kind(check, window)) as (url, *options):

@@ -17,12 +17,17 @@ use tokio::time::{Instant, timeout};
 use super::holders::Holder;
 use super::subject::{Outcome, ScenarioError, Subject};
 
-/// A round starts only if it is expected to end within this time from the start of the scenario.
-const ROUNDS_TIME: Duration = Duration::from_secs(9);
 /// Ends the scenario even if the service hangs.
 const TIME_MAX: Duration = Duration::from_secs(13);
-/// A round takes up to this many response times.
-const ROUND_RESPONSES: u32 = 5;
+/// A round of [`handover`] starts only if it is expected to end within this time from the start of the scenario.
+const HANDOVER_TIME: Duration = Duration::from_secs(9);
+/// The same for [`late_body`], which comes second.
+const LATE_BODY_TIME: Duration = Duration::from_secs(12);
+/// A round takes about this many response times.
+const ROUND_RESPONSES: u32 = 3;
+/// A service that needs longer for a write leaves no time for enough controls.
+const LATENCY_MAX: Duration = Duration::from_millis(250);
+const TOO_SLOW: &str = "the service responds too slowly for enough attempts";
 
 /// What the next holder does in a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,46 +60,47 @@ impl Successor {
 
 #[derive(Clone, Copy)]
 struct Timing {
-    began: Instant,
+    /// When the last round should end.
+    deadline: Instant,
     /// The response time of a write.
     latency: Duration,
 }
 
 impl Timing {
-    async fn measure(subject: &mut Subject) -> Result<Self, ScenarioError> {
-        let began = Instant::now();
-        let holder = subject.next_holder().await?;
-        let mut latency = Duration::MAX;
-        for _ in 0..2 {
-            let sent = Instant::now();
-            subject.expect_accepted(&holder, "the write of the holder").await?;
-            latency = latency.min(sent.elapsed());
-        }
-        Ok(Self { began, latency })
-    }
-
     fn allows_round(self) -> bool {
-        self.began.elapsed() + self.latency * ROUND_RESPONSES < ROUNDS_TIME
+        Instant::now() + self.latency * ROUND_RESPONSES < self.deadline
     }
 }
 
 pub(super) async fn run(subject: &mut Subject) -> Outcome {
-    let outcome = timeout(TIME_MAX, try_both_ways(subject)).await;
-    outcome.unwrap_or(Err(ScenarioError::Unproven("the service responds too slowly")))
+    timeout(TIME_MAX, try_both_ways(subject)).await.unwrap_or(Err(ScenarioError::Unproven(TOO_SLOW)))
 }
 
 async fn try_both_ways(subject: &mut Subject) -> Outcome {
-    let timing = Timing::measure(subject).await?;
-    let by_late_body = late_body::run(subject, timing).await?;
-    let by_handover = handover::run(subject, timing).await?;
-    if by_late_body || by_handover {
+    let began = Instant::now();
+    let latency = measure_latency(subject).await?;
+    let by_handover = handover::run(subject, Timing { deadline: began + HANDOVER_TIME, latency }).await?;
+    let by_late_body = late_body::run(subject, Timing { deadline: began + LATE_BODY_TIME, latency }).await?;
+    if by_handover || by_late_body {
         return Ok(());
     }
-    Err(ScenarioError::Unproven(if subject.read.is_none() {
-        "no request was caught there; try with --read"
-    } else {
-        "no request was caught there"
+    Err(ScenarioError::Unproven(match subject.read {
+        None => "no request was caught there; try with --read",
+        Some(_) if latency > LATENCY_MAX => TOO_SLOW,
+        Some(_) => "no request was caught there",
     }))
+}
+
+/// Returns the shorter response time of two writes, because one may have been held up.
+async fn measure_latency(subject: &mut Subject) -> Result<Duration, ScenarioError> {
+    let holder = subject.next_holder().await?;
+    let mut latency = Duration::MAX;
+    for _ in 0..2 {
+        let sent = Instant::now();
+        subject.expect_accepted(&holder, "the write of the holder").await?;
+        latency = latency.min(sent.elapsed());
+    }
+    Ok(latency)
 }
 
 /// Returns the stored data, or `None` if there is no `--read` or it fails.

@@ -90,7 +90,7 @@ fn malformed(text: &str) -> Option<String> {
     let has_sequencer = |part: &str| sequencer_text::parse(part).is_ok();
     let mut words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && !"-_.".contains(letter));
     Some(if text.is_empty() {
-        "The sequencer is empty. PALISADE_SEQUENCER is only set for the command of `palisade lock`, so put it in single quotes \
+        "The argument or the input is empty. PALISADE_SEQUENCER is only set for the command of `palisade lock`, so put it in single quotes \
          there, as in: palisade lock orders -- sh -c 'palisade check \"$PALISADE_SEQUENCER\"'"
             .to_owned()
     } else if text.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -108,7 +108,8 @@ fn malformed(text: &str) -> Option<String> {
         )
     } else {
         format!(
-            "This is not a sequencer: {why}. A sequencer begins with eyJ, and `palisade lock` puts it into PALISADE_SEQUENCER."
+            "This is not a sequencer: {why}. A sequencer begins with eyJ, and `palisade lock` puts it into \
+             PALISADE_SEQUENCER. To name the expected lock, use --lock."
         )
     })
 }

@@ -110,6 +110,20 @@ class ComparesOutsideItsTransaction(Correct):
         self.orders.append(order)
 
 
+class IgnoresTheLock(Correct):
+    def __init__(self, check, window):
+        super().__init__(lambda lock, **fields: check(**fields), window)
+
+
+class PausesAsAdvised(Correct):
+    def store(self, token, order):
+        time.sleep(self.window)
+        with self.mutex:
+            self.compare(token)
+            time.sleep(self.window)
+            self.orders.append(order)
+
+
 class ClaimsNothing(Correct):
     def claim(self, sequencers):
         self.verify(sequencers)

@@ -87,6 +87,8 @@ def test_advice_fits_the_cause(conform):
         return failures(conform(kind, window=0, change=change))
 
     assert "Let shared holders claim" in advice(subjects.RejectsSharedClaims)["shared_claim_and_write"]
+    assert "`lock` in the RPC" in advice(subjects.IgnoresTheLock)["wrong_lock"]
+    assert len(set(advice(subjects.ReadsTheWrongField).values())) == 1
     assert "`result.state`" in advice(subjects.ReadsTheWrongField)["stale_after_newer"]
     assert all("--write" in text for text in advice(subjects.Correct, lambda _: ["--write=POST /typo"]).values())
     assert "--read must" in advice(subjects.Correct, lambda options: [options[0], "--read=/typo"])["current_token"]

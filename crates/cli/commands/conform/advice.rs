@@ -14,13 +14,16 @@ pub(super) const NOT_STORED: &str = "Respond only after the write is stored. Che
     page, and that {id} is in a part of --body that the service stores.";
 pub(super) const STORED_ANYWAY: &str =
     "Verify the sequencer and compare the token before you write, and roll back after a rejection.";
+pub(super) const ORDER: &str = "Compare the token, raise the high-water mark and write in one transaction. If the service does \
+    that, check that --read returns the writes oldest first.";
 pub(super) const RESTART: &str = "The command of --restart must stop the service, start it in the background at the same address, \
     and exit with 0.";
 pub(super) const SHARED_CLAIM: &str = "Let shared holders claim, because a reader must stop earlier writers too. Require exclusive \
     mode only for writes, and leave `mode` out when you check the sequencer of a claim.";
 
-const OTHER_STATUS: &str = "The service rejects this request, but with another status. Return the expected one, because callers \
-    decide by the status whether to retry or to stop. A status of 500 can also be an error, so read the service's log.";
+pub(super) const OTHER_STATUS: &str = "The service rejects this request, but with another status. Return the expected one, because callers \
+    decide by the status whether to retry or to stop. If it verifies by RPC, it must respond to each `result.state`. \
+    A status of 500 can also be a crash, so read the service's log.";
 const ROUTE: &str = "The service doesn't know this request. Check the URL, --write and --claim.";
 const BODY: &str = "The service refuses the form of the request. Pass a --body that it accepts, and headers such as Content-Type \
     with --header.";
@@ -30,7 +33,7 @@ const NO_SEQUENCER: &str =
     "The service doesn't see the Palisade-Sequencer header. Check its spelling, and that proxies pass it on.";
 const UNTRUSTED: &str = "The service must use the cluster of this command's context. If it verifies by RPC, read the state from \
     `result.state`. If it has its own authentication, pass a credential with --header.";
-const FORBIDDEN: &str = "The service must expect the lock of --lock, and slot 0. If it verifies by RPC, read the state from \
+pub(super) const FORBIDDEN: &str = "The service must expect the lock of --lock, and slot 0. If it verifies by RPC, read the state from \
     `result.state`. If it has its own authorization, pass a credential with --header.";
 const NOT_STALE: &str = "Accept a token that equals the high-water mark. Marks from another cluster can exceed all tokens of this \
     one, so start with empty data. If the service verifies by RPC, read the state from `result.state`.";

@@ -83,11 +83,9 @@ impl Holders {
         Ok(holder)
     }
 
-    /// Acquires and releases another lock, and returns the token and sequencer of that grant.
-    pub(super) async fn of_another_lock(&self, lock: LockName) -> Result<Holder, Failure> {
-        let (guard, holder) = acquire(self.session.lock(lock), self.timeout).await?;
-        guard.release().await.map_err(|error| Failure::new(Exit::UNAVAILABLE, error))?;
-        Ok(holder)
+    /// Acquires another lock. It must stay held, or a service that verifies by RPC would reject its sequencer anyway.
+    pub(super) async fn of_another_lock(&self, lock: LockName) -> Result<(LockGuard, Holder), Failure> {
+        acquire(self.session.lock(lock), self.timeout).await
     }
 }
 

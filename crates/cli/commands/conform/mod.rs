@@ -162,7 +162,8 @@ async fn run_scenarios(subject: &mut Subject) -> Result<Vec<(Scenario, Verdict)>
             None => match scenario.run(subject).await {
                 Ok(()) => Verdict::Passed,
                 Err(ScenarioError::Service { reason, advice }) => {
-                    Verdict::Failed { reason, advice: advice.unwrap_or(scenario.description().advice) }
+                    let advice = advice.unwrap_or(scenario.description().advice);
+                    Verdict::Failed { reason, advice: setup_advice(&verdicts, advice).unwrap_or(advice) }
                 }
                 Err(ScenarioError::Unproven(reason)) => Verdict::Unproven(reason),
                 Err(ScenarioError::Cluster(failure)) => return Err(failure),
@@ -171,4 +172,10 @@ async fn run_scenarios(subject: &mut Subject) -> Result<Vec<(Scenario, Verdict)>
         verdicts.push((scenario, verdict));
     }
     Ok(verdicts)
+}
+
+/// If the service rejects even the current holder, that cause also explains its unexpected statuses for other requests.
+fn setup_advice(verdicts: &[(Scenario, Verdict)], own: &str) -> Option<&'static str> {
+    let (Scenario::CurrentToken, Verdict::Failed { advice, .. }) = verdicts.first()? else { return None };
+    [advice::OTHER_STATUS, advice::FORM_FIRST, advice::SHARED_CLAIM].contains(&own).then_some(advice)
 }

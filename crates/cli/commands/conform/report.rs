@@ -10,8 +10,8 @@ use crate::display::columns::{self, with_prose};
 use crate::output::{Output, Tone};
 
 const UNPROVEN: &str = "This run doesn't show whether the service compares the token in the same transaction as the write. To find \
-    out, add a pause of 50 ms to writes but not to claims, right before that transaction, and run this command with --claim and \
-    --read.";
+    out, run it with at least two threads or workers, and add two pauses of 25 ms to writes but not to claims: one right after the \
+    sequencer is verified, and one right before the statement that stores the data.";
 
 /// The result of a scenario.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -304,7 +304,7 @@ async fn other_cluster(subject: &mut Subject) -> Outcome {
 
 async fn wrong_lock(subject: &mut Subject) -> Outcome {
     let holder = subject.next_holder().await?;
-    let other = subject.holders.of_another_lock(subject.other_lock.clone()).await?;
+    let (_held, other) = subject.holders.of_another_lock(subject.other_lock.clone()).await?;
     subject.expect_rejected(&other, Rejection::WRONG_LOCK, "a write of the holder of another lock").await?;
     subject
         .expect_claim(&other, Some(Rejection::WRONG_LOCK), "a claim of the holder of another lock")

@@ -174,7 +174,7 @@ impl Subject {
     /// Sends the claim of a shared holder, which the service must accept. Does nothing without `--claim`.
     pub(super) async fn expect_shared_claim(&self, holder: &Holder, what: &str) -> Outcome {
         self.expect_claim(holder, None, what).await.map_err(|error| match error {
-            ScenarioError::Service { reason, advice } if advice != Some(advice::NO_RESPONSE) => {
+            ScenarioError::Service { reason, advice: Some(advice::FORBIDDEN) } => {
                 failed_with(advice::SHARED_CLAIM, reason)
             }
             other => other,
@@ -301,10 +301,10 @@ impl Subject {
         }
         let tokens: Vec<u64> = tokens_by_offset.into_values().collect();
         match tokens.windows(2).find(|pair| pair[0] > pair[1]) {
-            Some(pair) => Err(failed(format!(
-                "a write with token {} is stored after one with token {}",
-                pair[1], pair[0]
-            ))),
+            Some(pair) => Err(failed_with(
+                advice::ORDER,
+                format!("a write with token {} is stored after one with token {}", pair[1], pair[0]),
+            )),
             None => Ok(()),
         }
     }

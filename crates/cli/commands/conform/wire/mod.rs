@@ -44,9 +44,9 @@ impl Call {
         Self::http(method, path.trim())
     }
 
-    /// Parses the argument of `--read`, which has only a path for HTTP.
+    /// Parses the argument of `--read`, in which the HTTP method is optional.
     pub(super) fn read(text: &str) -> Result<Self, String> {
-        if text.starts_with('/') { Self::http(Method::GET, text) } else { Self::grpc(text) }
+        if text.starts_with('/') { Self::http(Method::GET, text) } else { Self::parse(text) }
     }
 
     fn http(method: Method, path: &str) -> Result<Self, String> {
@@ -294,6 +294,7 @@ mod tests {
         let append = Call::Grpc(PathAndQuery::from_static("/orders.v1.Orders/Append"));
         assert_eq!(Call::parse("orders.v1.Orders/Append"), Ok(append.clone()));
         assert_eq!(Call::read("orders.v1.Orders/Append"), Ok(append));
+        assert_eq!(Call::read("GET /orders"), Call::read("/orders"));
         assert_eq!(Call::read("/orders").map(|call| call.protocol()), Ok(Protocol::Http));
         for bad in
             ["/orders", "POST orders", "POST /a b", "P@ST /orders", "Orders", "Orders/", "a/b/c", "a/b?c"]

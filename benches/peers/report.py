@@ -18,7 +18,7 @@ import re
 import statistics
 from collections import defaultdict
 
-from rounds import Rounds
+from rounds import Rounds, number
 
 PALISADE_BACKENDS = ["palisade", "palisade-stay", "palisade-unary"]
 # The rows of the table of clients: label, backend, the backend that it is compared with, its label, and the numbers of tasks.
@@ -404,7 +404,7 @@ def plot(results):
                            f'height="{bar}"/>\n<path class="spread" d="M{low_:.1f} {y + bar / 2}H{high:.1f}"/>')
                 ahead = value >= one
                 add_text("value", "start" if ahead else "end", max(high, one) + 4 if ahead else min(low_, one) - 4, low,
-                    rounds.format(rounds.median()))
+                    number(rounds.median()))
             else:
                 add_text("value", "start", one + 4, low, f"{PEERS[peer]}: void")
             y += step

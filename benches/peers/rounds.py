@@ -1,4 +1,4 @@
-"""Summarizes the rounds of one measurement, with only as many digits as their spread supports."""
+"""Summarizes the rounds of one measurement, as their median and their range."""
 
 import math
 import statistics
@@ -31,27 +31,15 @@ class Rounds:
     def median(self) -> float:
         return statistics.median(self.values) if self.values else math.nan
 
-    def format(self, value: float) -> str:
-        """Formats the median or a bound with two digits, or with one if the rounds differ by two or more in the first digit.
-
-        For example, 7,315 becomes 7,300 if the rounds range from 7,000 to 7,900, but 7,000 if they range from 5,000 to 9,000.
-        A leading 1 always keeps its second digit, because rounding 1.4 to 1 would hide most of a result.
-        """
-        if value == 0:
-            return "0"
-        twice_first_digit = 2 * 10 ** magnitude(value)
-        is_noisy = max(self.values) - min(self.values) >= twice_first_digit
-        return number(value, 1 if is_noisy and abs(value) >= twice_first_digit else 2)
-
     def median_text(self) -> str:
         if not self.values:
             return "void" if self.void else "–"
-        return self.format(self.median()) + (f" ({self.void} void)" if self.void else "")
+        return number(self.median()) + (f" ({self.void} void)" if self.void else "")
 
     def range(self, count: bool = True) -> str:
         """Returns `median (lowest–highest; rounds)`."""
         if not self.values:
             return self.median_text()
-        text = f"{self.format(self.median())} ({self.format(min(self.values))}–{self.format(max(self.values))}"
+        text = f"{number(self.median())} ({number(min(self.values))}–{number(max(self.values))}"
         text += f"; {len(self.values)}" if count else ""
         return text + (f", {self.void} void)" if self.void else ")")

@@ -74,11 +74,11 @@ class Report(unittest.TestCase):
         text = report.overview(report.Results(shared + separate), None)["grants"]
         self.assertIn("| Go | 64 | 90 (90–90) | 3.0 (3.0–3.0) | 40 (40–40) | 2.0 (2.0–2.0) |", text)
 
-    def test_digits_follow_the_spread_of_the_rounds(self):
+    def test_figures_have_two_digits_however_much_the_rounds_differ(self):
         for rates, expected in [
             ([7_010, 7_315, 7_880], "7,300 (7,000–7,900)"),
-            ([5_120, 7_315, 8_870], "7,000 (5,000–9,000)"),
-            ([1.13, 1.37, 3.4], "1.4 (1.1–3)"),
+            ([5_120, 7_315, 8_870], "7,300 (5,100–8,900)"),
+            ([1.13, 1.37, 3.4], "1.4 (1.1–3.4)"),
             ([0.0612, 0.0663, 0.0701], "0.066 (0.061–0.070)"),
             ([9.91, 9.97, 10.2], "10 (9.9–10)"),
         ]:

@@ -263,7 +263,7 @@ impl AsyncRead for Connection {
         let before = buf.filled().len();
         let was_reading = self.reading_since.is_some();
         let since = self.reading_since.take().unwrap_or_else(Instant::now);
-        if since.elapsed() > READ_TIME_SLICE {
+        if was_reading && since.elapsed() > READ_TIME_SLICE {
             // The runtime wakes this task again after it has served timers and other sockets.
             ready!(pin!(tokio::task::yield_now()).poll(cx));
         }

@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::{TlsAcceptor, TlsStream, server};
 
 use super::faults::{self, HandshakeFault};
-use super::handshakes::run_aside;
+use super::handshakes;
 use super::port::{PortSettings, PortTls};
 use crate::net::{BoxFuture, BoxedIo};
 
@@ -28,7 +28,7 @@ impl PortTls {
         let accept = TlsAcceptor::from(settings.server.clone()).accept(io);
         // The few handshakes between nodes must not queue behind those of clients.
         let handshake: BoxFuture<'static, _> =
-            if settings.is_for_clients() { Box::pin(run_aside(accept)) } else { Box::pin(accept) };
+            if settings.is_for_clients() { Box::pin(handshakes::run(accept)) } else { Box::pin(accept) };
         Box::new(Stream::Accepting { handshake, settings, name, on_fault })
     }
 }

@@ -66,12 +66,12 @@ where
 }
 
 /// Returns what [`layer`] has added to a request.
-pub(super) fn authenticated(extensions: &Extensions) -> Result<Authenticated, v1::Error> {
-    extensions.get().cloned().ok_or_else(unauthenticated)
+pub(super) fn authenticated(extensions: &Extensions) -> Result<&Authenticated, v1::Error> {
+    extensions.get().ok_or_else(unauthenticated)
 }
 
 pub(super) fn grpc_caller<T>(request: &tonic::Request<T>) -> Result<Authenticated, tonic::Status> {
-    authenticated(request.extensions()).map_err(|error| error::status(&error))
+    authenticated(request.extensions()).cloned().map_err(|error| error::status(&error))
 }
 
 /// Returns the caller that the access token proves. Without an access token, it uses the client certificate. It doesn't check

@@ -146,10 +146,28 @@ impl Api {
         request: impl Into<v1::HttpCheckRequest>,
     ) -> Result<v1::CheckResponse, v1::Error> {
         let v1::HttpCheckRequest { items } = request.into();
-        let verified = self.coordinator.verify_items(&items).await?;
-        if let Some(response) = self.coordinator.check_without_leader(&verified) {
-            return Ok(response);
+        // The leader verifies every sequencer that it gets, so a follower needn't do that too.
+        let mut failure = None;
+        if self.router.has_remote_leader() && self.coordinator.seems_to_need_leader(&items)? {
+            match self.check_at_the_leader(caller, &items).await {
+                Ok(response) => return Ok(response),
+                // A forgery is refused even without a quorum.
+                Err(error) => failure = Some(error),
+            }
         }
+        let verified = self.coordinator.verify_items(&items).await?;
+        match (self.coordinator.check_without_leader(&verified), failure) {
+            (Some(response), _) => Ok(response),
+            (None, Some(error)) => Err(error),
+            (None, None) => self.check_at_the_leader(caller, &items).await,
+        }
+    }
+
+    async fn check_at_the_leader(
+        &self,
+        caller: &Caller,
+        items: &[v1::HttpCheckItem],
+    ) -> Result<v1::CheckResponse, v1::Error> {
         let forwarded = v1::CheckRequest { items: items.iter().cloned().map(Into::into).collect() };
         let results = self.call(caller, forwarded).await?.results;
         let results = items.iter().zip(results).map(|(item, result)| expected::enforce(item, result));
@@ -206,7 +224,7 @@ impl UnaryCall {
 
     async fn wait(&mut self, stream: &mut InternalStream<'_>) -> Result<response::Result, v1::Error> {
         while let Some(items) = stream.receive(self.deadline()).await? {
-            let result = items.into_iter().find_map(|item| match item {
+            let result = items.into_iter().find_map(|item| match item.item? {
                 Item::Response(response) => self.on_response(response),
                 Item::Event(event) => self.on_event(event),
             });

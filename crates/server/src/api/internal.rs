@@ -2,6 +2,7 @@
 //! requests on a client's stream. `InternalStream` acts as the client on that stream.
 
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +28,13 @@ pub(super) enum OnNewLeader {
     Fail,
     /// It sends the requests again if their second copies are harmless, and fails otherwise.
     Repeat,
+}
+
+/// What a call needs of a `ServerFrame`, which is too large to keep while the call waits.
+struct Frame {
+    /// Is set in the first frame, and after each change of the leader.
+    has_leader: Option<bool>,
+    items: Vec<v1::Item>,
 }
 
 pub(super) struct InternalStream<'a> {
@@ -62,10 +70,25 @@ impl<'a> InternalStream<'a> {
     }
 
     /// Returns the responses and events of the next frame, or `None` if the deadline passes first.
+    ///
+    /// An item has more than 1 KiB, so callers should work on the items in place.
     pub(super) async fn receive(
         &mut self,
         deadline: Option<Instant>,
-    ) -> Result<Option<Vec<Item>>, v1::Error> {
+    ) -> Result<Option<Vec<v1::Item>>, v1::Error> {
+        let Some(Frame { has_leader, mut items }) = self.next_frame(deadline).await? else { return Ok(None) };
+        if let Some(has_leader) = has_leader {
+            self.send(has_leader).await?;
+        }
+        self.sign().await?;
+        for item in items.iter_mut().filter_map(|item| item.item.as_mut()) {
+            self.keep_request_number(item);
+            self.signed.fill_in(item);
+        }
+        Ok(Some(items))
+    }
+
+    async fn next_frame(&self, deadline: Option<Instant>) -> Result<Option<Frame>, v1::Error> {
         let next = poll_fn(|context| self.stream.queue.poll_frame(context));
         let frame = match deadline {
             Some(deadline) => timeout_at(deadline, next).await,
@@ -73,17 +96,9 @@ impl<'a> InternalStream<'a> {
         };
         let Ok(frame) = frame else { return Ok(None) };
         let Some(Ok(frame)) = frame else { return Err(error::outcome_unknown()) };
-        // The first frame names the leader, and so does a frame after each change of the leader.
-        if let Some(leader) = frame.leader {
-            self.send(&leader).await?;
-        }
-        self.sign().await?;
-        let mut items: Vec<Item> = frame.items.into_iter().filter_map(|item| item.item).collect();
-        for item in &mut items {
-            self.keep_request_number(item);
-            self.signed.fill_in(item);
-        }
-        Ok(Some(items))
+        // An empty address means that no leader is known, unless this node leads.
+        let has_leader = frame.leader.map(|leader| leader.is_self || !leader.client_address.is_empty());
+        Ok(Some(Frame { has_leader, items: frame.items }))
     }
 
     /// Signs the sequencers that this node has left for the call as the leader.
@@ -99,9 +114,8 @@ impl<'a> InternalStream<'a> {
     }
 
     /// Sends the requests to the current leader: the first time, and again whenever the leader changes.
-    async fn send(&mut self, leader: &v1::Leader) -> Result<(), v1::Error> {
-        // An empty address means that no leader is known, unless this node leads.
-        if leader.client_address.is_empty() && !leader.is_self {
+    async fn send(&mut self, has_leader: bool) -> Result<(), v1::Error> {
+        if !has_leader {
             return Err(if self.is_sent {
                 error::outcome_unknown()
             } else {
@@ -118,7 +132,7 @@ impl<'a> InternalStream<'a> {
         };
         let frame = ClientFrame { requests, ..ClientFrame::default() };
         // The log takes no frame while too many proposals are pending.
-        let sent = timeout(RESPONSE_WAIT, self.stream.frame(frame)).await;
+        let sent = timeout(RESPONSE_WAIT, pin!(self.stream.frame(frame))).await;
         sent.map_err(|_| error::outcome_unknown())?.map_err(|_| error::overloaded())
     }
 

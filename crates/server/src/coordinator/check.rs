@@ -6,6 +6,8 @@
 use std::sync::Arc;
 
 use palisade_core::ids::{ClientName, KeyId};
+use palisade_core::sequencer::Sequencer;
+use palisade_core::sequencer_text;
 use palisade_core::table::{CheckResult, ClaimedHold, LockTable};
 use palisade_proto::convert::sequencer::Claim;
 use palisade_proto::convert::{self, expected};
@@ -146,16 +148,26 @@ impl Coordinator {
         items.into_iter().collect::<Option<_>>().ok_or_else(|| error::internal("a sequencer wasn't verified"))
     }
 
+    /// Returns whether one of the sequencers needs the leader if it is genuine. Its claims aren't verified, so this may only
+    /// decide which node verifies them. Fails if one item is malformed.
+    pub(crate) fn seems_to_need_leader(&self, requested: &[v1::HttpCheckItem]) -> Result<bool, v1::Error> {
+        let claims = expected::claims(requested, self.state.config.api_limits.check_items_max)?;
+        Ok(claims.iter().zip(requested).any(|(claim, requested)| {
+            let Claim::Sequencer(text) = claim else { return false };
+            let Some(sequencer) = unverified(text) else { return false };
+            let (hold, grant_index) = (convert::sequencer::presented(&sequencer), sequencer.grant_index);
+            expected::mismatch(requested, &hold, grant_index).is_none()
+                && !self.state.replica.read(|table| has_ended(table, &hold, grant_index))
+        }))
+    }
+
     /// Returns the response if this node can give it without the leader, because each item is invalid or its hold has ended.
     pub(crate) fn check_without_leader(&self, items: &[CheckItem]) -> Option<v1::CheckResponse> {
         let response = self.state.replica.read(|table| {
-            let applied = table.header().token_base.at(table.header().applied);
             let certain = items.iter().all(|item| match item {
                 // During a key rotation, the leader may already have a key that this node lacks.
                 CheckItem::Done(result) => result.state() != State::UnknownKey,
-                CheckItem::Hold { hold, grant_index, .. } => {
-                    *grant_index <= applied && matches!(table.check(hold), CheckResult::Ended { .. })
-                }
+                CheckItem::Hold { hold, grant_index, .. } => has_ended(table, hold, *grant_index),
             });
             certain.then(|| respond(table, items))
         })?;
@@ -168,6 +180,16 @@ impl Coordinator {
             self.state.metrics.sequencer_checked(result.state());
         }
     }
+}
+
+/// Returns false for a hold whose grant this node hasn't applied yet.
+fn has_ended(table: &LockTable, hold: &ClaimedHold, grant_index: u64) -> bool {
+    let applied = table.header().token_base.at(table.header().applied);
+    grant_index <= applied && matches!(table.check(hold), CheckResult::Ended { .. })
+}
+
+fn unverified(text: &str) -> Option<Sequencer> {
+    sequencer_text::parse(text).ok()?.sequencer_claims().ok()?.try_into().ok()
 }
 
 fn item_of(verification: Verification, keys: &KeySet) -> CheckItem {

@@ -75,7 +75,7 @@ impl NodeState {
     ) -> v1::Error {
         let (mut principals, mut keys) = (self.access_changes.subscribe(), self.keyring.changes());
         loop {
-            let is_trusted = |id| self.keyring.key().is_some_and(|key| key.key_ids().contains(id));
+            let is_trusted = |id: &String| self.keyring.key().is_some_and(|key| key.has_key(id));
             if !authenticated.key_id.as_ref().is_none_or(is_trusted) {
                 return unauthenticated();
             }

@@ -101,7 +101,11 @@ impl EdgeStream {
         // The client repeats its unanswered requests, so count them from 0 again.
         self.queue.take_answered();
         self.unanswered.store(0, Ordering::Relaxed);
-        self.queue.leader(current.leader.clone());
+        self.queue.leader(match (self.kind, &current.route) {
+            // A call only needs to know that there is a leader, and copying the addresses would take six allocations.
+            (StreamKind::Unary, Route::Local) => v1::Leader { is_self: true, ..v1::Leader::default() },
+            _ => current.leader.clone(),
+        });
     }
 
     /// Handles a frame from the client. An error means that the client broke the limits of its stream, which ends with

@@ -65,6 +65,11 @@ impl Router {
         (leader.is_self || !leader.client_address.is_empty()) && state.has_quorum()
     }
 
+    /// Returns whether another node is known to lead.
+    pub(crate) fn has_remote_leader(&self) -> bool {
+        matches!(self.current.read().route, Route::Remote(_))
+    }
+
     pub(crate) fn new(intake: Option<Intake>, wakeups: Option<Arc<Wakeups>>) -> Self {
         let leader = v1::Leader { generation: 1, ..v1::Leader::default() };
         let current = CurrentRoute { route: Route::NoLeader, leader };

@@ -14,7 +14,7 @@ use palisade_core::lease;
 use palisade_core::reply::{EndReason, Refusal};
 use palisade_proto::convert::{self, ErrorName, error_code};
 use palisade_proto::v1::{self, request::Op, response::Result as ResponseBody};
-use tokio::time::timeout;
+use tokio::time::Instant;
 
 pub(crate) use self::limits::RELEASES_BYTES_MAX;
 pub(super) use self::limits::read_body;
@@ -35,7 +35,8 @@ pub(super) async fn batch(
     let failed = limits::admit(api, caller, &mut batch)?;
     let mut response = v1::BatchResponse { failed, ..v1::BatchResponse::default() };
     if batch.ttl_ms != 0 {
-        let OpenedLease { ttl, safe_for } = open(api, caller, &batch).await?;
+        // Few calls open a session, and without the box, each would carry the state for that.
+        let OpenedLease { ttl, safe_for } = Box::pin(open(api, caller, &batch)).await?;
         response.safe_ms = safe_for.as_millis() as u64;
         response.renew_ms = lease::renew_after(ttl).as_millis() as u64;
     }
@@ -57,20 +58,12 @@ async fn send(
     let frame_max = stream::window(&api.state.config.api_limits) as usize;
     let mut rest = operations.into_iter();
     while rest.len() > 0 {
-        let frame: Vec<Op> = rest.by_ref().take(frame_max).collect();
-        let numbers: Vec<Option<u64>> = frame.iter().map(request::number_of).collect();
-        let answers = timeout(RESPONSE_WAIT, exchange(api, caller, frame)).await;
-        for answer in answers.map_err(|_| error::outcome_unknown())?? {
-            let number = numbers.get(answer.tag as usize).copied().flatten();
-            match (number, error_of(api, number, &answer)) {
-                (_, Some(error)) if fails_the_call(&error) => return Err(error),
-                // The request that makes the session forget its results always fails.
-                (Some(0), Some(_)) => {}
-                (Some(number), Some(error)) => response.failed.push(failure(number, error)),
-                (None, Some(error)) => return Err(error),
-                (_, None) => add(response, answer),
-            }
-        }
+        let requests = rest.by_ref().take(frame_max).zip(0..).map(|(op, tag)| v1::Request {
+            tag,
+            session: 0,
+            op: Some(op),
+        });
+        exchange(api, caller, requests.collect(), response).await?;
     }
     Ok(())
 }
@@ -89,23 +82,46 @@ async fn open(api: &Api, caller: &Caller, request: &Batch) -> Result<OpenedLease
     Ok(opened)
 }
 
-/// Sends the requests to the leader as one frame, and returns their responses. The tag of each is its position.
-async fn exchange(api: &Api, caller: &Caller, operations: Vec<Op>) -> Result<Vec<v1::Response>, v1::Error> {
-    let count = operations.len();
-    let requests =
-        operations.into_iter().zip(0..).map(|(op, tag)| v1::Request { tag, session: 0, op: Some(op) });
-    let mut stream =
-        InternalStream::open(api, caller, Limit::Releases, requests.collect(), OnNewLeader::Fail)?;
-    let mut responses = Vec::with_capacity(count);
-    while responses.len() < count {
-        let items = stream.receive(None).await?.unwrap_or_default();
-        // Events are skipped, because `poll` reports them.
-        responses.extend(items.into_iter().filter_map(|item| match item {
-            v1::item::Item::Response(response) => Some(response),
-            v1::item::Item::Event(_) => None,
-        }));
+/// Sends the requests to the leader as one frame, and waits for all their results. The tag of each is its position.
+async fn exchange(
+    api: &Api,
+    caller: &Caller,
+    requests: Vec<v1::Request>,
+    response: &mut v1::BatchResponse,
+) -> Result<(), v1::Error> {
+    let numbers = Vec::from_iter(requests.iter().map(|request| request::number_of(request.op.as_ref()?)));
+    let mut stream = InternalStream::open(api, caller, Limit::Releases, requests, OnNewLeader::Fail)?;
+    let deadline = Instant::now() + RESPONSE_WAIT;
+    let (mut unanswered, mut outcome) = (numbers.len(), Ok(()));
+    while unanswered > 0 {
+        let mut items = stream.receive(Some(deadline)).await?.ok_or_else(error::outcome_unknown)?;
+        for item in &mut items {
+            // Events are skipped, because `poll` reports them.
+            let Some(v1::item::Item::Response(answer)) = &mut item.item else { continue };
+            let number = numbers.get(answer.tag as usize).copied().flatten();
+            outcome = outcome.and_then(|()| record(api, number, answer, response));
+            unanswered = unanswered.saturating_sub(1);
+        }
     }
-    Ok(responses)
+    outcome
+}
+
+/// Adds the result of one request to the response, or returns its error if that fails the whole call.
+fn record(
+    api: &Api,
+    number: Option<u64>,
+    answer: &mut v1::Response,
+    response: &mut v1::BatchResponse,
+) -> Result<(), v1::Error> {
+    match (number, error_of(api, number, answer)) {
+        (_, Some(error)) if fails_the_call(&error) => return Err(error),
+        // The request that makes the session forget its results always fails.
+        (Some(0), Some(_)) => {}
+        (Some(number), Some(error)) => response.failed.push(failure(number, error)),
+        (None, Some(error)) => return Err(error),
+        (_, None) => add(response, answer),
+    }
+    Ok(())
 }
 
 /// Returns the error of a request, if it has failed.
@@ -135,12 +151,13 @@ fn fails_the_call(error: &v1::Error) -> bool {
         )
 }
 
-fn add(response: &mut v1::BatchResponse, answer: v1::Response) {
+fn add(response: &mut v1::BatchResponse, answer: &mut v1::Response) {
     let index = answer.index;
-    match answer.result {
-        Some(ResponseBody::Acquire(v1::Grant { number, parts, .. })) => {
+    match &mut answer.result {
+        Some(ResponseBody::Acquire(grant)) => {
+            let number = grant.number;
             let v1::GrantedPart { token, slot, sequencer, previous, .. } =
-                parts.into_iter().next().unwrap_or_default();
+                grant.parts.drain(..).next().unwrap_or_default();
             let ended = previous.and_then(|previous| convert::common::ended_from(previous.ended));
             response.after_release.extend(ended.is_some_and(EndReason::is_release).then_some(number));
             response.granted.push(v1::BatchGrant { number, index, token, slot, sequencer });

@@ -102,7 +102,7 @@ async fn serve(State(api): State<Api>, request: Request) -> Response {
             "POST" => Fields::of_body(&http::read_body(&api, &head.headers, body).await?)?,
             _ => Fields::of_query(head.uri.query().unwrap_or_default())?,
         };
-        let call = Call { authenticated: authenticated(&head.extensions)?, api, fields };
+        let call = Call { authenticated: authenticated(&head.extensions)?.clone(), api, fields };
         match (method, head.uri.path().trim_start_matches("/v1/")) {
             ("POST", "sessions/open") => call.open().await,
             ("POST", "sessions/keepalive") => call.keep_alive().await,

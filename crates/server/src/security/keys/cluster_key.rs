@@ -97,6 +97,10 @@ impl ClusterKey {
         self.secrets().map(|secret| secret.id.clone()).collect()
     }
 
+    pub(crate) fn has_key(&self, id: &str) -> bool {
+        self.secrets().any(|secret| secret.id == id)
+    }
+
     pub(super) fn secrets(&self) -> impl Iterator<Item = &Secret> {
         std::iter::once(&*self.issuing).chain(self.other.as_deref())
     }

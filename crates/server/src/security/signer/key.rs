@@ -21,7 +21,7 @@ impl SigningKey {
         Self::portable(secret)
     }
 
-    fn portable(secret: &[u8; 32]) -> Self {
+    pub(super) fn portable(secret: &[u8; 32]) -> Self {
         Self::Portable(Ed25519KeyPair::from_seed_unchecked(secret).expect("any 32 bytes are a valid seed"))
     }
 

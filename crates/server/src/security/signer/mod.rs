@@ -7,6 +7,9 @@ mod later;
 mod queue;
 mod verifier;
 
+use std::fmt;
+use std::sync::Arc;
+
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use palisade_core::ids::{AcquisitionId, KeyId};
@@ -18,6 +21,8 @@ use palisade_core::sequencer_text::{self, EncodedHeader};
 use palisade_core::signed_floor::{FloorClaims, FloorStatement};
 use palisade_core::table::LockTable;
 use sha2::{Digest, Sha256};
+use subtle::ConstantTimeEq;
+use zeroize::Zeroizing;
 
 use self::key::SigningKey;
 pub(crate) use self::later::{Signed, SigningThreads, Unsigned};
@@ -25,8 +30,10 @@ pub(crate) use self::queue::{Verification, VerificationQueue};
 pub(crate) use self::verifier::{KeySet, RetiredKey, SequencerError, SequencerVerifier, Verified};
 
 /// One Ed25519 signing key.
+#[derive(Clone)]
 pub(crate) struct Signer {
-    key: SigningKey,
+    key: Arc<SigningKey>,
+    public: [u8; 32],
     /// The thumbprint of the public key (RFC 7638). It is the `kid` in the header of each JWT.
     id: KeyId,
     /// The header of all sequencers.
@@ -35,15 +42,23 @@ pub(crate) struct Signer {
 
 impl Signer {
     pub(crate) fn new(secret: &[u8; 32]) -> Self {
-        let key = SigningKey::new(secret);
-        let digest = Sha256::digest(sequencer_text::thumbprint_input(&key.public()));
-        let id = KeyId::new(&URL_SAFE_NO_PAD.encode(digest)).expect("43 base64 characters are a valid ID");
-        let header = EncodedHeader::new(&header(SEQUENCER_TYPE, &id));
-        Self { key, id, header }
+        Self::with_key(SigningKey::new(secret))
     }
 
-    fn public(&self) -> [u8; 32] {
-        self.key.public()
+    fn with_key(key: SigningKey) -> Self {
+        let public = key.public();
+        let digest = Sha256::digest(sequencer_text::thumbprint_input(&public));
+        let id = KeyId::new(&URL_SAFE_NO_PAD.encode(digest)).expect("43 base64 characters are a valid ID");
+        let header = EncodedHeader::new(&header(SEQUENCER_TYPE, &id));
+        Self { key: Arc::new(key), public, id, header }
+    }
+
+    /// Returns whether this key makes exactly this signature. Ed25519 is deterministic, and signing takes a quarter of the time
+    /// of verifying. A different signature can still be valid.
+    fn reproduces(&self, input: &str, signature: &[u8; 64]) -> bool {
+        // This is a valid signature over the caller's text, so neither it nor the position of a difference may get out.
+        let own = Zeroizing::new(self.key.sign(input.as_bytes()));
+        own.ct_eq(signature).into()
     }
 
     /// Returns a signed sequencer, as a compact JWS.
@@ -59,6 +74,12 @@ impl Signer {
 
     fn append_signature(&self, input: &str) -> String {
         sequencer_text::attach(input, &self.key.sign(input.as_bytes()))
+    }
+}
+
+impl fmt::Debug for Signer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Signer").field(&self.id).finish()
     }
 }
 
@@ -98,5 +119,7 @@ pub(crate) fn is_granted_after(table: &LockTable, acquisition: AcquisitionId, re
     table.grant(acquisition).is_some_and(|grant| grant.grant_index > retired_at)
 }
 
+#[cfg(test)]
+mod agreement_tests;
 #[cfg(test)]
 mod tests;

@@ -15,7 +15,7 @@ use palisade_core::token::TokenBase;
 use super::*;
 
 const NODE: NodeId = NodeId(7);
-const CLUSTER: ClusterId = ClusterId([1; 16]);
+pub(super) const CLUSTER: ClusterId = ClusterId([1; 16]);
 
 fn signer() -> (Signer, KeySet) {
     let signer = Signer::new(&[5; 32]);
@@ -46,7 +46,7 @@ fn bootstrapped() -> LockTable {
 }
 
 /// Returns the sequencer of a held lock.
-fn held_sequencer() -> Sequencer {
+pub(super) fn held_sequencer() -> Sequencer {
     table_with_hold().1
 }
 
@@ -168,7 +168,7 @@ fn altered_sequencers_are_rejected() {
 fn another_key_with_the_same_id_is_rejected() {
     let (signer, keys) = signer();
     let sequencer = held_sequencer();
-    let forger = Signer { key: SigningKey::new(&[6; 32]), ..signer };
+    let forger = Signer { key: SigningKey::new(&[6; 32]).into(), ..signer };
     let result = SequencerVerifier::new(16).verify(&forger.sign(&sequencer), &keys);
     assert!(matches!(result, Err(SequencerError::Forged(_))), "{result:?}");
 }
@@ -198,7 +198,7 @@ fn the_public_keys_are_a_jwks_document() {
     let document: serde_json::Value = serde_json::from_str(&keys.jwks()).expect("the JSON is valid");
     let key = &document["keys"][0];
     assert_eq!((key["kid"].as_str(), key["crv"].as_str()), (Some(signer.id.as_str()), Some("Ed25519")));
-    assert_eq!(key["x"].as_str(), Some(URL_SAFE_NO_PAD.encode(signer.public()).as_str()));
+    assert_eq!(key["x"].as_str(), Some(URL_SAFE_NO_PAD.encode(signer.public).as_str()));
 }
 
 #[test]

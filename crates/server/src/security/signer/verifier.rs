@@ -17,11 +17,13 @@ use super::Signer;
 const HALF_BYTES_MAX: usize = 16 << 20;
 
 /// The public keys that can verify sequencers. It is empty if the node has no cluster key.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct KeySet {
     cluster: Option<ClusterId>,
     keys: BTreeMap<KeyId, [u8; 32]>,
     retired: Vec<RetiredKey>,
+    /// The keys whose secrets this node has.
+    signers: Vec<Signer>,
 }
 
 /// The public key of a secret that a rotation has dropped. Holders from before the rotation still send sequencers of this key.
@@ -37,8 +39,9 @@ pub(crate) struct RetiredKey {
 
 impl KeySet {
     pub(crate) fn new<'a>(cluster: ClusterId, signers: impl IntoIterator<Item = &'a Signer>) -> Self {
-        let keys = signers.into_iter().map(|signer| (signer.id.clone(), signer.public()));
-        Self { cluster: Some(cluster), keys: keys.collect(), retired: Vec::new() }
+        let signers = Vec::from_iter(signers.into_iter().cloned());
+        let keys = signers.iter().map(|signer| (signer.id.clone(), signer.public)).collect();
+        Self { cluster: Some(cluster), keys, retired: Vec::new(), signers }
     }
 
     pub(crate) fn with(mut self, more: &BTreeMap<KeyId, [u8; 32]>) -> Self {
@@ -67,6 +70,25 @@ impl KeySet {
 
     fn public(&self, id: &KeyId) -> Option<[u8; 32]> {
         self.keys.get(id).copied().or_else(|| Some(self.find_retired(id)?.public))
+    }
+
+    /// Accepts exactly the signatures that `verify_strict` accepts, but is faster for those that this cluster has made.
+    fn check_signature(
+        &self,
+        public: &[u8; 32],
+        input: &str,
+        signature: &[u8; 64],
+    ) -> Result<(), SequencerError> {
+        let signer = self.signers.iter().find(|signer| signer.public == *public);
+        if signer.is_some_and(|signer| signer.reproduces(input, signature)) {
+            return Ok(());
+        }
+        let verifying =
+            VerifyingKey::from_bytes(public).map_err(|error| SequencerError::Forged(error.to_string()))?;
+        // `verify_strict` also rejects weak keys, and variants of a valid signature that can be computed without the key.
+        verifying
+            .verify_strict(input.as_bytes(), &Signature::from_bytes(signature))
+            .map_err(|_| SequencerError::Forged("its signature doesn't match its key".to_owned()))
     }
 
     /// Returns whether a key was retired before the grant that a sequencer names.
@@ -175,11 +197,7 @@ fn verify(text: &str, keys: &KeySet) -> Result<(Verified, [u8; 32]), SequencerEr
     let unknown = || SequencerError::UnknownKey(compact.header.kid.clone());
     let key = KeyId::new(&compact.header.kid).map_err(|_| unknown())?;
     let public = keys.public(&key).ok_or_else(unknown)?;
-    let verifying = VerifyingKey::from_bytes(&public).map_err(|error| forged(&error))?;
-    // `verify_strict` also rejects weak keys, and variants of a valid signature that can be computed without the key.
-    verifying
-        .verify_strict(compact.signing_input.as_bytes(), &Signature::from_bytes(&compact.signature))
-        .map_err(|_| forged(&"its signature doesn't match its key"))?;
+    keys.check_signature(&public, compact.signing_input, &compact.signature)?;
     let claims = compact.sequencer_claims().map_err(|error| forged(&error))?;
     let sequencer = Sequencer::try_from(claims).map_err(|error| forged(&error))?;
     if keys.cluster != Some(sequencer.cluster) {

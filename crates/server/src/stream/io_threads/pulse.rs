@@ -4,6 +4,7 @@ use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -17,38 +18,48 @@ pub(super) const STUCK_AFTER: Duration = Duration::from_millis(300);
 
 /// Shows that the request thread is running.
 pub(super) struct Pulse {
-    /// `None` once the I/O threads must end.
-    last: Mutex<Option<Moment>>,
+    /// The last pulse, as a [`Moment`] in nanoseconds. It is `u64::MAX` once the I/O threads must end.
+    last: AtomicU64,
     clock: SharedClock,
+    /// Only a thread that waits for the next pulse takes this mutex, so reads from sockets don't contend for it.
+    waiting: Mutex<()>,
     changed: Condvar,
 }
 
 impl Pulse {
     pub(super) fn new(clock: SharedClock) -> Arc<Self> {
-        Arc::new(Self { last: Mutex::new(Some(clock.now())), clock, changed: Condvar::new() })
+        let last = AtomicU64::new(clock.now().as_nanos());
+        Arc::new(Self { last, clock, waiting: Mutex::new(()), changed: Condvar::new() })
     }
 
     pub(super) async fn run(self: Arc<Self>) {
         loop {
-            if let Some(last) = &mut *self.last.lock() {
-                *last = self.clock.now();
-            }
-            self.changed.notify_all();
+            self.advance(self.clock.now().as_nanos());
             tokio::time::sleep(PULSE_INTERVAL).await;
         }
     }
 
     /// Lets the I/O threads continue, so that they can end.
     pub(super) fn end(&self) {
-        *self.last.lock() = None;
+        self.advance(u64::MAX);
+    }
+
+    fn advance(&self, nanos: u64) {
+        // Without the mutex, a thread that has just found the old value could miss the notification.
+        let _waiting = self.waiting.lock();
+        self.last.fetch_max(nanos, Ordering::Relaxed);
         self.changed.notify_all();
+    }
+
+    fn is_stuck(&self) -> bool {
+        self.clock.now().since(Moment::from_nanos(self.last.load(Ordering::Relaxed))) > STUCK_AFTER
     }
 
     /// Blocks the calling thread, which must not hold a lock that the request thread needs.
     pub(super) fn wait_while_stuck(&self) {
-        let is_stuck =
-            |last: &mut Option<Moment>| last.is_some_and(|last| self.clock.now().since(last) > STUCK_AFTER);
-        self.changed.wait_while(&mut self.last.lock(), is_stuck);
+        if self.is_stuck() {
+            self.changed.wait_while(&mut self.waiting.lock(), |()| self.is_stuck());
+        }
     }
 
     pub(super) fn guard(self: Arc<Self>, listener: Box<dyn Listener>) -> Box<dyn Listener> {

@@ -77,6 +77,12 @@ impl Signer {
     }
 }
 
+impl PartialEq for Signer {
+    fn eq(&self, other: &Self) -> bool {
+        self.public == other.public
+    }
+}
+
 impl fmt::Debug for Signer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Signer").field(&self.id).finish()

@@ -17,7 +17,7 @@ use super::Signer;
 const HALF_BYTES_MAX: usize = 16 << 20;
 
 /// The public keys that can verify sequencers. It is empty if the node has no cluster key.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct KeySet {
     cluster: Option<ClusterId>,
     keys: BTreeMap<KeyId, [u8; 32]>,

@@ -226,7 +226,11 @@ function explain(endpoint, cause, socket, dnsTrouble) {
   }
   if (socket?.authorizationError || /^(ERR_SSL_|EPROTO$)/.test(cause.code)) {
     const detail = `the TLS handshake with ${endpoint} failed: ${text}`;
-    return new PalisadeError("TLS_FAILED", detail, "Get a current context of this cluster, with client ports instead of peer ports.");
+    return new PalisadeError(
+      "TLS_FAILED",
+      detail,
+      "Get a current context of this cluster, with client ports instead of peer ports.",
+    );
   }
   return unreachable(`could not reach ${endpoint}: ${text}`);
 }

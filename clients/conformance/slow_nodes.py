@@ -4,9 +4,9 @@ import json
 import time
 
 from cluster import Cluster, wait_until
-from concurrent_checks import check, flood
+from concurrent_checks import check, flood, resource_behind_a_relay
 from relay import Relay
-from scenario import scenario
+from scenario import Skipped, scenario
 
 # The slow node's responses take longer than a caller waits, but not so long that a client asks a second node.
 DELAY, DEADLINE = 0.3, 0.25
@@ -96,3 +96,16 @@ def checks_in_a_healthy_cluster_cause_no_reconnections(test):
         return [len(relay.connections) - before] if sorted(times)[-2] < 0.1 else None
 
     assert wait_until(new_connections, "the cluster responds quickly for 3 s") == [0]
+
+
+@scenario
+def checks_keep_their_stream_to_the_only_node(test):
+    """Reconnecting can't help there, and would interrupt the renewals on the same stream."""
+    relay, resource = resource_behind_a_relay(test)
+    if not resource.uses_grpc():
+        raise Skipped("check responses don't tell this client whether its endpoint is a node")
+    relay.delays[relay.targets[0]] = DELAY
+    before = len(relay.connections)
+    for _ in range(12):
+        meets_deadline(resource, {"sequencer": "", "lock": test.name})
+    assert len(relay.connections) == before

@@ -90,6 +90,11 @@ impl KnownNodes {
         addresses
     }
 
+    /// Returns whether a node advertises this address, which is then no load balancer.
+    pub(crate) fn is_member(&self, address: &str) -> bool {
+        self.members.lock().addresses.iter().any(|member| member == address)
+    }
+
     /// Returns the candidate that follows `address`, or the first one if `address` isn't a candidate.
     pub(crate) fn after(&self, address: &str, failures: usize) -> String {
         let mut candidates = self.candidates(failures);

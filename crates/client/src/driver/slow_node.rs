@@ -83,7 +83,7 @@ impl Driver {
         if !others.is_empty() {
             let comparison = compare(self.host.clone(), self.settings.clone(), current, others);
             self.slow_node.comparison = Some(Box::pin(comparison));
-        } else if is_abandoned {
+        } else if is_abandoned && !self.settings.nodes.is_member(&current) {
             // The only endpoint may be a load balancer, or a name with several addresses.
             palisade_host::dns::avoid(&self.host.net, &current);
             self.move_to_faster_node(&current);

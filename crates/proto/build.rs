@@ -19,8 +19,8 @@ const STREAM_ONLY_MESSAGES: [&str; 6] =
     ["ClientFrame", "ServerFrame", "Request", "Response", "Item", "Event"];
 
 /// Calls that an implementation of their service may leave out. So one that was written for an earlier release still compiles.
-const OPTIONAL_RPCS: [&str; 6] =
-    ["Batch", "Poll", "ListRuns", "ListJobs", "CheckSequencer", "ListIncidentDetails"];
+const OPTIONAL_RPCS: [&str; 7] =
+    ["Batch", "Poll", "ListRuns", "ListJobs", "CheckSequencer", "ListIncidentDetails", "ObserveHolders"];
 
 /// Fields that contain a secret.
 const SECRET_FIELDS: [&str; 3] = ["key", "access_token", "sequencer"];

@@ -129,7 +129,8 @@ fn record(report: rejections::Report) -> Option<Command> {
 
 fn check_other(operation: &str, request: Request) -> Accepted {
     match operation {
-        "batch" => request.parse::<v1::HttpBatchRequest>().map(drop),
+        "batch" => request.parse::<v1::JsonBatchRequest>().map(drop),
+        "observe_holders" => request.parse::<v1::ObserveHoldersRequest>().map(drop),
         "lock" => request.parse::<v1::LockRequest>().map(drop),
         "poll" => request.parse::<v1::PollRequest>().map(drop),
         "check" => request.convert(|m| sequencer::check(m, 16)).map(drop),

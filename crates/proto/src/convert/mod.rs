@@ -21,6 +21,7 @@ pub mod error;
 pub mod expected;
 pub mod floor;
 pub mod lock;
+pub mod observe;
 pub mod refusal;
 pub mod rejections;
 pub mod sequencer;

@@ -6,7 +6,7 @@
 //! A client sends requests either on a long-lived gRPC [`stream`], or as unary calls. A *frame* is one message of such a
 //! stream, with any number of requests. A unary [`call`] becomes a frame on an [`internal`] stream, so both take the same path to
 //! the leader. [`http`] offers the same operations as JSON, and [`simple`] implements `lock` and `renew` for scripts.
-//! The client libraries that use HTTP call [`batch`] and [`poll`], and [`kubernetes`] serves locks as Leases.
+//! The client libraries that use HTTP call [`batch`], [`poll`] and [`observe`], and [`kubernetes`] serves locks as Leases.
 
 mod authenticate;
 mod batch;
@@ -23,6 +23,7 @@ pub(crate) mod http;
 mod input;
 mod internal;
 mod kubernetes;
+mod observe;
 mod openapi;
 mod openapi_schemas;
 pub(crate) mod operations;
@@ -83,7 +84,7 @@ pub(crate) struct Shared {
     keepalives: Arc<Semaphore>,
     /// Limits the batches and the unary releases in progress.
     releases: Arc<Semaphore>,
-    /// Limits the polls that wait for news.
+    /// Limits the polls that wait for news, and the calls of observers.
     polls: Semaphore,
     signing_threads: Arc<SigningThreads>,
     /// The latest survey, which asks all members for their status (see `health.rs`). Callers that arrive before it starts

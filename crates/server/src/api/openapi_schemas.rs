@@ -157,7 +157,7 @@ impl Schemas {
 
 /// A message that only HTTP takes has the name of its counterpart in gRPC.
 fn schema_name(message: &str) -> &str {
-    message.strip_prefix("Http").unwrap_or(message)
+    message.strip_prefix("Http").or_else(|| message.strip_prefix("Json")).unwrap_or(message)
 }
 
 fn last_part(path: &str) -> &str {

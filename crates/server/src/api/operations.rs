@@ -43,7 +43,7 @@ use super::input::Input;
 use super::table::{
     ApiMethod, HttpOperation, LeaderRequest, json_request, leader_request, operations, reply,
 };
-use super::{Api, batch, poll, simple, stream};
+use super::{Api, batch, observe, poll, simple, stream};
 use crate::coordinator::Call;
 use crate::coordinator::operation::{Limit, Load, Operation, WhileStalled};
 use crate::limits::principal_shares::Counted;
@@ -269,13 +269,18 @@ operations! {
             run: simple::renew(api, caller, m),
         }
         // The leader checks the rights for each request in the batch.
-        batch: Batch(api, caller, m: BatchRequest | HttpBatchRequest) -> BatchResponse {
+        batch: Batch(api, caller, m: BatchRequest | JsonBatchRequest) -> BatchResponse {
             access: Session(&m.key), counted: Release, frequent: true,
             run: batch::batch(api, caller, m),
         }
         poll: Poll(api, caller, m: PollRequest) -> PollResponse {
             access: Session(&m.key), counted: Poll, frequent: true,
             run: poll::poll(api, caller, m),
+        }
+        // The handler checks the rights for each lock.
+        observe_holders: ObserveHolders(api, caller, m: ObserveHoldersRequest) -> ObserveHoldersResponse {
+            access: Anyone, counted: Poll, frequent: false,
+            run: observe::observe_holders(api, caller, m),
         }
         check: Check(api, caller, m: CheckRequest | HttpCheckRequest) -> CheckResponse {
             access: To(Observe, Unsigned(&m.items)), counted: Call, frequent: true,

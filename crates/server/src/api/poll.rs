@@ -19,7 +19,7 @@ use crate::node_state::dns::no_leader_error;
 const WAIT_MS_MAX: u64 = 60_000;
 /// How often a waiting call checks that this node reaches a leader. It fails at the second check in a row that finds none, so
 /// that an election doesn't make all clients reconnect.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a call waits at a time if this node hasn't applied the opening of the session yet.
 const BEHIND_WAIT: Duration = Duration::from_millis(50);
 
@@ -36,10 +36,7 @@ pub(super) async fn poll(
     caller: &Caller,
     request: v1::PollRequest,
 ) -> Result<v1::PollResponse, v1::Error> {
-    if request.wait_ms > WAIT_MS_MAX {
-        let text = format!("wait_ms must be at most {WAIT_MS_MAX}, but is {}", request.wait_ms);
-        return Err(error::bad_argument(text));
-    }
+    check_wait(request.wait_ms)?;
     let is_report = Coordinator::costly_pause_in(&request).is_some();
     let response = if request.wait_ms == 0 || wait_for_news(api, caller, &request).await? || is_report {
         ask_leader(api, caller, request).await?
@@ -47,6 +44,23 @@ pub(super) async fn poll(
         v1::PollResponse { index: request.after, ..v1::PollResponse::default() }
     };
     Ok(v1::PollResponse { addresses: api.addresses(), ..response })
+}
+
+pub(super) fn check_wait(wait_ms: u64) -> Result<(), v1::Error> {
+    if wait_ms > WAIT_MS_MAX {
+        return Err(error::bad_argument(format!("wait_ms must be at most {WAIT_MS_MAX}, but is {wait_ms}")));
+    }
+    Ok(())
+}
+
+/// Fails if this node hasn't reached a leader for too long. `leader_seen` is when it last did.
+pub(super) fn check_leader(api: &Api, leader_seen: &mut Instant) -> Result<(), v1::Error> {
+    if api.router.reaches_leader(&api.state) {
+        *leader_seen = Instant::now();
+    } else if leader_seen.elapsed() > CHECK_INTERVAL * 3 / 2 {
+        return Err(no_leader_error(&api.state));
+    }
+    Ok(())
 }
 
 pub(super) async fn ask_leader(
@@ -65,11 +79,7 @@ async fn wait_for_news(api: &Api, caller: &Caller, request: &v1::PollRequest) ->
     let mut leader_seen = Instant::now();
     loop {
         let (known, now) = (look_up(&api.coordinator, caller, request), Instant::now());
-        if api.router.reaches_leader(&api.state) {
-            leader_seen = now;
-        } else if now > leader_seen + CHECK_INTERVAL * 3 / 2 {
-            return Err(no_leader_error(&api.state));
-        }
+        check_leader(api, &mut leader_seen)?;
         match known {
             Known::Ask => return Ok(true),
             Known::Quiet(_) if now >= end => return Ok(false),

@@ -14,6 +14,7 @@ use palisade_proto::v1;
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Access<'a> {
     /// Needs no right. `bind`, `unlock` and `check_sequencer` use this, because they verify the secret in their request themselves.
+    /// `observe_holders` checks the right for each of its locks.
     Anyone,
     /// Needs no right, because the operation only reads, and its response reveals nothing about the locks of other principals.
     Status,

@@ -15,6 +15,7 @@
 mod frames;
 mod lock_events;
 mod log;
+mod observers;
 mod spread;
 mod stream;
 mod stream_format;
@@ -31,6 +32,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use self::log::EventLog;
+use self::observers::Observers;
 use self::spread::Registry;
 use crate::config::WatchLimits;
 
@@ -40,6 +42,8 @@ pub(crate) use self::stream_format::{FloorFormat, StreamFormat, WatchFormat};
 
 /// All watches of a node.
 pub(crate) struct Watches {
+    /// The waiting `observe_holders` calls, which don't count as watches.
+    pub(crate) observers: Observers,
     limits: WatchLimits,
     log: Mutex<EventLog>,
     registry: Mutex<Registry>,
@@ -64,6 +68,7 @@ impl Watches {
             ..limits
         };
         Arc::new(Self {
+            observers: Observers::default(),
             limits,
             log: Mutex::new(EventLog::new(limits.history_max)),
             registry: Mutex::default(),
@@ -80,6 +85,7 @@ impl Watches {
     pub(crate) fn applied(&self, at: EntryMeta, command: &Command, applied: &Applied, table: &LockTable) {
         let index = table.header().token_base.at(at.index);
         let events = lock_events::lock_events(&applied.events, table);
+        self.observers.wake(&events);
         let slots = floors::changed_slots(&applied.events, table);
         {
             let mut log = self.log.lock();

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 pub(crate) use self::limits::RELEASES_BYTES_MAX;
 pub(super) use self::limits::read_body;
-use self::request::Batch;
+use self::request::{Batch, Sent};
 use super::call::OpenedLease;
 use super::internal::{InternalStream, OnNewLeader, RESPONSE_WAIT};
 use super::{Api, poll};
@@ -89,17 +89,17 @@ async fn exchange(
     requests: Vec<v1::Request>,
     response: &mut v1::BatchResponse,
 ) -> Result<(), v1::Error> {
-    let numbers = Vec::from_iter(requests.iter().map(|request| request::number_of(request.op.as_ref()?)));
+    let all_sent = Vec::from_iter(requests.iter().map(Sent::of));
     let mut stream = InternalStream::open(api, caller, Limit::Releases, requests, OnNewLeader::Fail)?;
     let deadline = Instant::now() + RESPONSE_WAIT;
-    let (mut unanswered, mut outcome) = (numbers.len(), Ok(()));
+    let (mut unanswered, mut outcome) = (all_sent.len(), Ok(()));
     while unanswered > 0 {
         let mut items = stream.receive(Some(deadline)).await?.ok_or_else(error::outcome_unknown)?;
         for item in &mut items {
             // Events are skipped, because `poll` reports them.
             let Some(v1::item::Item::Response(answer)) = &mut item.item else { continue };
-            let number = numbers.get(answer.tag as usize).copied().flatten();
-            outcome = outcome.and_then(|()| record(api, number, answer, response));
+            let sent = all_sent.get(answer.tag as usize).copied().unwrap_or_default();
+            outcome = outcome.and_then(|()| record(api, sent, answer, response));
             unanswered = unanswered.saturating_sub(1);
         }
     }
@@ -109,11 +109,11 @@ async fn exchange(
 /// Adds the result of one request to the response, or returns its error if that fails the whole call.
 fn record(
     api: &Api,
-    number: Option<u64>,
+    sent: Sent,
     answer: &mut v1::Response,
     response: &mut v1::BatchResponse,
 ) -> Result<(), v1::Error> {
-    match (number, error_of(api, number, answer)) {
+    match (sent.number, error_of(api, sent, answer)) {
         (_, Some(error)) if fails_the_call(&error) => return Err(error),
         // The request that makes the session forget its results always fails.
         (Some(0), Some(_)) => {}
@@ -125,17 +125,20 @@ fn record(
 }
 
 /// Returns the error of a request, if it has failed.
-fn error_of(api: &Api, number: Option<u64>, answer: &v1::Response) -> Option<v1::Error> {
+fn error_of(api: &Api, sent: Sent, answer: &v1::Response) -> Option<v1::Error> {
+    let broken =
+        || convert::refusal::refusal(&Refusal::AlreadyEnded { ended: EndReason::Broken, superseded: None });
     match &answer.result {
         None => Some(error::outcome_unknown()),
         Some(ResponseBody::Error(error)) => Some(error.clone()),
         // The session has forgotten how this hold ended, because it has made newer requests.
         Some(ResponseBody::Release(release)) if release.ended() == v1::EndReason::Forgotten => {
-            let number = RequestNumber(number?);
-            let broken = Refusal::AlreadyEnded { ended: EndReason::Broken, superseded: None };
-            let id = AcquisitionId { session: SessionId(answer.session), number };
-            api.coordinator.news.was_broken(id).then(|| convert::refusal::refusal(&broken))
+            let id =
+                AcquisitionId { session: SessionId(answer.session), number: RequestNumber(sent.number?) };
+            api.coordinator.news.was_broken(id).then(broken)
         }
+        // An admin has broken some of the request's locks, and the others are still held.
+        Some(ResponseBody::Acquire(grant)) if grant.parts.len() < sent.locks => Some(broken()),
         Some(_) => None,
     }
 }
@@ -156,11 +159,10 @@ fn add(response: &mut v1::BatchResponse, answer: &mut v1::Response) {
     match &mut answer.result {
         Some(ResponseBody::Acquire(grant)) => {
             let number = grant.number;
-            let v1::GrantedPart { token, slot, sequencer, previous, .. } =
-                grant.parts.drain(..).next().unwrap_or_default();
-            let ended = previous.and_then(|previous| convert::common::ended_from(previous.ended));
-            response.after_release.extend(ended.is_some_and(EndReason::is_release).then_some(number));
-            response.granted.push(v1::BatchGrant { number, index, token, slot, sequencer });
+            response.after_release.extend(grant.parts.iter().any(is_after_release).then_some(number));
+            for v1::GrantedPart { token, slot, sequencer, .. } in grant.parts.drain(..) {
+                response.granted.push(v1::BatchGrant { number, index, token, slot, sequencer });
+            }
         }
         Some(ResponseBody::Queued(queued)) => {
             response.queued.push(v1::BatchWait { number: queued.number, index })
@@ -169,7 +171,12 @@ fn add(response: &mut v1::BatchResponse, answer: &mut v1::Response) {
     }
 }
 
-fn failure(number: u64, error: v1::Error) -> v1::BatchFailure {
+fn is_after_release(part: &v1::GrantedPart) -> bool {
+    let ended = part.previous.as_ref().and_then(|previous| convert::common::ended_from(previous.ended));
+    ended.is_some_and(EndReason::is_release)
+}
+
+pub(super) fn failure(number: u64, error: v1::Error) -> v1::BatchFailure {
     let advice = palisade_proto::json::advice(&error).unwrap_or_default();
     let status = error_code(&error.name).1.into();
     v1::BatchFailure { number, title: error.name, status, detail: error.message, advice }

@@ -11,7 +11,7 @@ use crate::error;
 pub(super) const REQUESTS_MAX: usize = 1_024;
 
 /// A batch that has arrived over HTTP or gRPC.
-pub(in crate::api) type Batch = v1::HttpBatchRequest;
+pub(in crate::api) type Batch = v1::JsonBatchRequest;
 
 /// Returns the numbers of all requests.
 fn numbers(batch: &Batch) -> impl Iterator<Item = u64> {
@@ -34,7 +34,16 @@ pub(super) fn check(batch: &Batch) -> Result<(), v1::Error> {
     if numbers(batch).any(|number| number == 0) {
         return Err(error::bad_argument("each request in a batch needs a `number`, which starts with 1"));
     }
+    if batch.acquire.iter().any(mixes_forms) {
+        return Err(error::bad_argument(
+            "a request with `locks` can't also have `lock`, `mode` or `capacity`",
+        ));
+    }
     Ok(())
+}
+
+fn mixes_forms(acquire: &v1::JsonBatchAcquire) -> bool {
+    !acquire.locks.is_empty() && (!acquire.lock.is_empty() || acquire.mode != 0 || acquire.capacity != 0)
 }
 
 /// Returns the requests in the order in which they are applied, and removes the acquire requests from the batch.
@@ -54,14 +63,29 @@ pub(super) fn take_operations(batch: &mut Batch) -> Vec<Op> {
     releases.chain(starts).chain(acquires).chain(close).collect()
 }
 
-fn acquire_operation(batch: &Batch, acquire: v1::HttpBatchAcquire) -> Op {
-    let v1::HttpBatchAcquire { number, lock, wait, lock_delay_ms, capacity, mode, metadata, hold_max_ms } =
-        acquire;
+fn acquire_operation(batch: &Batch, acquire: v1::JsonBatchAcquire) -> Op {
+    let v1::JsonBatchAcquire {
+        number,
+        lock,
+        wait,
+        lock_delay_ms,
+        capacity,
+        mode,
+        metadata,
+        hold_max_ms,
+        locks,
+    } = acquire;
+    let part = |lock, mode| v1::LockPart { lock, mode, capacity, lock_delay_ms, ..Default::default() };
+    let locks = if locks.is_empty() {
+        vec![part(lock, mode)]
+    } else {
+        locks.into_iter().map(|each| part(each.lock, each.mode)).collect()
+    };
     Op::Acquire(v1::AcquireRequest {
         key: batch.key.clone(),
         number,
         first_incomplete: batch.first_incomplete,
-        locks: vec![v1::LockPart { lock, mode, capacity, lock_delay_ms, ..Default::default() }],
+        locks,
         wait,
         want_sequencer: true,
         metadata,
@@ -70,13 +94,24 @@ fn acquire_operation(batch: &Batch, acquire: v1::HttpBatchAcquire) -> Op {
     })
 }
 
-/// Returns `None` for the request that closes the session.
-pub(super) fn number_of(operation: &Op) -> Option<u64> {
-    match operation {
-        Op::Acquire(request) => Some(request.number),
-        Op::Release(request) => Some(request.number),
-        Op::Cancel(request) => Some(request.number),
-        Op::ReportProgress(request) => Some(request.number),
-        _ => None,
+/// What is needed of a request to understand its response.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Sent {
+    /// `None` for the request that closes the session.
+    pub(super) number: Option<u64>,
+    /// The number of locks that it asks for.
+    pub(super) locks: usize,
+}
+
+impl Sent {
+    pub(super) fn of(request: &v1::Request) -> Self {
+        let (number, locks) = match &request.op {
+            Some(Op::Acquire(request)) => (request.number, request.locks.len()),
+            Some(Op::Release(request)) => (request.number, 0),
+            Some(Op::Cancel(request)) => (request.number, 0),
+            Some(Op::ReportProgress(request)) => (request.number, 0),
+            _ => return Self::default(),
+        };
+        Self { number: Some(number), locks }
     }
 }

@@ -22,6 +22,8 @@ class Call:
         self.answer = Future()
         # Only for a `lock` call: if the client reports that the lock is lost, this gets the time of the report.
         self.loss = Future()
+        # Only for an `observe` call: each holder that the client has reported, with the time of the report.
+        self.reports = []
 
     def result(self):
         """Waits for the answer, and fails if it is an error."""
@@ -42,6 +44,15 @@ class Call:
     @property
     def token(self):
         return self.result()["token"]
+
+    @property
+    def locks(self):
+        """The locks of a `lock_all` call, by name."""
+        return {lock["name"]: lock for lock in self.result()["locks"]}
+
+    @property
+    def holders(self):
+        return [holder for holder, _ in self.reports]
 
 
 class Actor:
@@ -76,6 +87,17 @@ class Actor:
         call.result()
         return call
 
+    def lock_all(self, names, shared=(), **options):
+        locks = [{"name": name} for name in names] + [{"name": name, "shared": True} for name in shared]
+        return self.send("lock_all", locks=locks, **options)
+
+    def observe(self, name):
+        return self.send("observe", name=name)
+
+    def cancel(self, call):
+        """Waits until the actor has canceled a call."""
+        self.send("cancel", of=call.number).result()
+
     def once(self, name, key, **options):
         return self.send("once", name=name, key=key, **options)
 
@@ -105,6 +127,22 @@ class Actor:
         sockets = [line.split() for table in (process / "net").glob("tcp*") for line in table.read_text().splitlines()[1:]]
         return len({f"socket:[{fields[9]}]" for fields in sockets} & files)
 
+    @contextlib.contextmanager
+    def within_connections(self, limit=10):
+        """Fails if the process has more connections than that at any time during the block."""
+        counts, is_done = [], threading.Event()
+
+        def count():
+            while not is_done.wait(0.02):
+                counts.append(self.count_connections())
+
+        threading.Thread(target=count, daemon=True).start()
+        try:
+            yield
+        finally:
+            is_done.set()
+        assert 0 < max(counts) <= limit, f"the client had {max(counts)} connections"
+
     def kill(self):
         self.process.kill()
         self.process.wait()
@@ -119,7 +157,9 @@ class Actor:
     def _read(self):
         for line in self.process.stdout:
             answer = json.loads(line)
-            if "event" in answer:
+            if answer.get("event") == "holder":
+                self._calls[answer["observer"]].reports.append((answer["holder"], time.monotonic()))
+            elif "event" in answer:
                 self._calls[answer["lock"]].loss.set_result(time.monotonic())
             else:
                 self._calls[answer["id"]].answer.set_result(answer)

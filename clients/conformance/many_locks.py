@@ -24,10 +24,10 @@ def call_for_each(start, items):
     return calls
 
 
-def break_lock(test, name, held):
+def break_lock(test, name, token):
     # `cluster.call` repeats the call after a change of leader. The repeat fails if the first attempt has already broken the lock.
     with contextlib.suppress(CallFailed):
-        test.cluster.call("break_lock", lock=name, token=held.token)
+        test.cluster.call("break_lock", lock=name, token=token)
 
 
 def sessions_of(test, state):
@@ -90,9 +90,9 @@ def waiters_leave_files_for_the_renewals(test):
 def broken_lock_takes_no_other_with_it(test):
     actor, names = test.actor(ttl=MEDIUM_TTL), [f"{test.name}/{number}" for number in range(3)]
     unnoticed, broken, kept = (actor.hold(name) for name in names)
-    break_lock(test, names[0], unnoticed)
+    break_lock(test, names[0], unnoticed.token)
     actor.unlock(unnoticed).fails_with("lost")
-    break_lock(test, names[1], broken)
+    break_lock(test, names[1], broken.token)
     broken.lost_at()
     actor.assert_keeps(kept, 1)
     actor.unlock(kept).result()

@@ -1,6 +1,6 @@
 """Uses a client at random behind a faulty proxy, and then compares the cluster with what the application believes.
 
-Tasks acquire, time out, cancel, fail and release. Each round ends at rest, with some locks held and some calls waiting.
+Tasks acquire one or several locks, time out, cancel, fail and release. Each round ends at rest, with some locks held and some calls waiting.
 PALISADE_CHAOS_SECONDS sets the length, and PALISADE_CHAOS_SEED the choices of tasks and faults. Their timing still varies.
 """
 
@@ -28,6 +28,10 @@ class LeftOver(AssertionError):
     """The cluster has other holders or waiters than the application."""
 
 
+def token_of(call, name):
+    return call.locks[name]["token"] if "locks" in call.result() else call.token
+
+
 class Application:
     def __init__(self, test, actor):
         self._cluster = test.cluster
@@ -41,48 +45,55 @@ class Application:
         self.counts = Counter()
 
     def work(self, chance, deadline):
-        """Runs one task until the deadline. Returns the name and the call that it is left with, or None."""
+        """Runs one task until the deadline. Returns the names and the call that it is left with, or None."""
         while time.monotonic() < deadline:
-            name = chance.choice(self._names)
-            key = str(chance.randrange(20)) if chance.random() < 0.2 else None
-            call = self._request(chance, name, key)
+            names = chance.sample(self._names, chance.choice([1, 1, 1, 1, 2, 3]))
+            key = str(chance.randrange(20)) if len(names) == 1 and chance.random() < 0.3 else None
+            call = self._request(chance, names, key)
             if not wait([call.answer], max(0, deadline - time.monotonic())).done and key is None and call.is_endless:
-                return name, call
+                return names, call
             if not call.answer.done():
-                self._actor.send("cancel", of=call.number).result()
+                self._actor.cancel(call)
             if self._is_success(call) and call.result().get("ran", True):
-                self._hold(chance, name, key, call)
+                self._hold(chance, names, key, call)
         return None
 
-    def _request(self, chance, name, key):
+    def _request(self, chance, names, key):
         timeout = chance.choice([None, None, None, 0, 1, 30, 300])
         options = {} if timeout is None else {"timeout_ms": timeout}
         if chance.random() < 0.2:
             options["hold_max_ms"] = 600_000
-        call = self._actor.lock(name, **options) if key is None else self._actor.once(name, key, **options)
+        if len(names) > 1:
+            call = self._actor.lock_all(names, **options)
+        elif key is None:
+            call = self._actor.lock(names[0], **options)
+        else:
+            call = self._actor.once(names[0], key, **options)
         call.is_endless = timeout is None
         if chance.random() < 0.25:
             time.sleep(chance.choice([0, 0.002, 0.02, 0.2]))
-            self._actor.send("cancel", of=call.number).result()
+            self._actor.cancel(call)
             call.is_endless = False
         return call
 
-    def _hold(self, chance, name, key, call):
-        assert self._holders.setdefault(name, call) is call, f"{name} has two holders"
-        assert call.token > self._tokens[name], f"the token of {name} has not risen"
-        assert (name, key) not in self._recorded, f"the job {key} of {name} runs again"
-        self._tokens[name] = call.token
+    def _hold(self, chance, names, key, call):
+        for name in names:
+            assert self._holders.setdefault(name, call) is call, f"{name} has two holders"
+            assert token_of(call, name) > self._tokens[name], f"the token of {name} has not risen"
+            assert (name, key) not in self._recorded, f"the job {key} of {name} runs again"
+            self._tokens[name] = token_of(call, name)
         time.sleep(chance.choice([0, 0.005, 0.05]))
-        del self._holders[name]
+        for name in names:
+            del self._holders[name]
         if key is None:
             self._is_success(self._actor.unlock(call))
         elif self._is_success(self._actor.finish(call, fail=chance.random() < 0.5)):
-            self._recorded.add((name, key))
+            self._recorded.add((names[0], key))
 
     def _is_success(self, call):
         answer = call.answer.result(ANSWER_SECONDS)
         assert "error" not in answer or answer["error"] in EXPECTED_ERRORS, answer
-        self.counts[answer.get("error", "grant" if "token" in answer else "ok")] += 1
+        self.counts[answer.get("error", "set" if "locks" in answer else "grant" if "token" in answer else "ok")] += 1
         return "error" not in answer
 
     def compare(self, calls, seconds):
@@ -95,18 +106,18 @@ class Application:
         self._actor.check(self._anchor).result()
 
     def _difference(self, name, calls):
-        own = [call for other, call in calls if other == name]
-        answers = [call.answer.result() for call in own if call.answer.done()]
-        tokens = [answer["token"] for answer in answers if "token" in answer]
+        own = [call for names, call in calls if name in names]
+        answered = [call for call in own if call.answer.done()]
+        tokens = [token_of(call, name) for call in answered if "error" not in call.answer.result()]
         assert len(tokens) <= 1, f"{name} has two holders"
-        believed = {"token": max(tokens, default=0), "waiting": len(own) - len(answers)}
+        believed = {"token": max(tokens, default=0), "waiting": len(own) - len(answered)}
         state = self._cluster.lock(name)
         actual = {field: state[field] for field in believed}
         return None if actual == believed else f"the cluster has {actual} for {name}, but the application has {believed}"
 
     def leave(self, calls):
         for _, call in calls:
-            self._actor.send("cancel", of=call.number).result()
+            self._actor.cancel(call)
         for _, call in calls:
             if self._is_success(call):
                 self._actor.unlock(call).result()
@@ -139,7 +150,7 @@ def random_use_leaves_no_lock_behind(test):
     proxy, application = start(test)
     faults = Faults(seed)
     rounds = 0
-    while time.monotonic() < deadline or not application.counts["grant"]:
+    while time.monotonic() < deadline or not (application.counts["grant"] and application.counts["set"]):
         rounds += 1
         run_round(application, proxy, faults, f"{seed}/{rounds}")
     print(f"        seed {seed}, {rounds} rounds, {faults.counts.total()} faults, {dict(application.counts)}", flush=True)

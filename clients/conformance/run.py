@@ -24,6 +24,9 @@ import proxies  # noqa: F401
 import reconnecting  # noqa: F401
 import names  # noqa: F401
 import many_locks  # noqa: F401
+import lock_sets  # noqa: F401
+import observers  # noqa: F401
+import outages  # noqa: F401
 import jobs  # noqa: F401
 import releases  # noqa: F401
 import random_use  # noqa: F401

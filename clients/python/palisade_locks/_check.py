@@ -53,6 +53,7 @@ class Checker:
                 raise queue.timeout_error()
         finally:
             queue.withdraw(check)
+            prepare_for_fork()
         return _result_of(check)
 
     async def check_async(self, request: Document, timeout: Seconds | None) -> CheckResult:
@@ -63,6 +64,7 @@ class Checker:
                 raise queue.timeout_error()
         finally:
             queue.withdraw(check)
+            prepare_for_fork()
         return _result_of(check)
 
     def _submit(self, request: Document) -> tuple[CheckQueue, Check]:
@@ -91,7 +93,6 @@ def _deadline(timeout: Seconds | None) -> float:
 
 
 def _result_of(check: Check) -> CheckResult:
-    prepare_for_fork()
     result = check.outcome.get()
     return CheckResult(result["state"], result["message"], result["token"], result["slot"], result["mode"], result["client"])
 

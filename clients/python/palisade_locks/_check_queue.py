@@ -53,12 +53,14 @@ class CheckQueue:
         """Forgets a check whose caller has stopped waiting."""
         if not check.outcome.is_done:
             self.engine.call(lambda: self._remove(check))
+            self.engine.withdraw(check.outcome)
 
     def timeout_error(self) -> PalisadeError:
         return copy.copy(self._failure) or PalisadeError("UNAVAILABLE", "no node answered the check in time", ADVICE)
 
     def _add(self, check: Check) -> None:
         self._open[check] = self._unsent[check] = None
+        self.engine.awaited.add(self)
         if not self._has_timer:
             self._expire()
         if self._senders < PERMITS_MAX:
@@ -68,6 +70,8 @@ class CheckQueue:
     def _remove(self, check: Check) -> None:
         self._open.pop(check, None)
         self._unsent.pop(check, None)
+        if not self._open:
+            self.engine.awaited.discard(self)
 
     def _expire(self) -> None:
         """Fails the checks whose time is up. All have the same timeout, so one timer for the oldest is enough."""

@@ -228,16 +228,24 @@ class AsyncClient(BaseClient[AsyncLock]):
 
 
 def _call(work: Coroutine[Any, Any, T]) -> T:
-    outcome = engine().submit(work)
-    outcome.wait(monotonic() + CALLER_SECONDS)
-    prepare_for_fork()
+    current = engine()
+    outcome = current.submit(work)
+    try:
+        outcome.wait(monotonic() + CALLER_SECONDS)
+    finally:
+        current.withdraw(outcome)
+        prepare_for_fork()
     return outcome.get()
 
 
 async def _call_async(work: Coroutine[Any, Any, T]) -> T:
-    outcome = engine().submit(work)
-    await outcome.wait_async(monotonic() + CALLER_SECONDS)
-    prepare_for_fork()
+    current = engine()
+    outcome = current.submit(work)
+    try:
+        await outcome.wait_async(monotonic() + CALLER_SECONDS)
+    finally:
+        current.withdraw(outcome)
+        prepare_for_fork()
     return outcome.get()
 
 

@@ -15,7 +15,6 @@ import os
 import select
 import selectors
 import socket
-import threading
 import weakref
 from collections import deque
 from collections.abc import Callable, Coroutine
@@ -23,6 +22,7 @@ from typing import Any, Protocol, TypeVar
 
 from ._clock import monotonic
 from ._context import Context
+from ._helper_threads import has_other_threads, wait_for_helpers
 from ._http import Pool
 from ._log import log
 from ._outcome import Outcome
@@ -39,6 +39,14 @@ TIDY_SECONDS = 1
 class User(Protocol):
     @property
     def context(self) -> Context: ...
+
+
+class OpenSession(Protocol):
+    """What the engine uses of a session (_session.py)."""
+
+    def is_in_use(self) -> bool: ...
+    def leave_queues(self) -> None: ...
+    def stop(self) -> None: ...
 
 
 class Watch(weakref.ref[object]):
@@ -63,8 +71,9 @@ class Engine:
         self._pid = os.getpid()
         self.loop = RealTimeLoop(_new_selector())
         self.pool = Pool()
-        # One function for each session. `drain` calls them at exit, so that the waiters leave their queues.
-        self.wait_cancelers: set[Callable[[], None]] = set()
+        self.sessions: set[OpenSession] = set()
+        # What callers are waiting for, apart from locks. All other work is canceled before a fork in C.
+        self.awaited: set[object] = set()
         # These run every TIDY_SECONDS.
         self.checks: set[Callable[[], None]] = set()
         self.dropped: deque[Watch] = deque()
@@ -105,23 +114,34 @@ class Engine:
                 outcome.succeed(await work)
             except Exception as error:
                 outcome.fail(error)
+            finally:
+                self.awaited.discard(outcome)
 
-        self.call(lambda: self.start(run()))
+        def start() -> None:
+            self.awaited.add(outcome)
+            self.start(run())
+
+        self.call(start)
         return outcome
+
+    def withdraw(self, outcome: Outcome[T]) -> None:
+        """Notes that the caller of `submit` has stopped waiting."""
+        if not outcome.is_done:
+            self.call(lambda: self.awaited.discard(outcome))
 
     def start(self, work: Coroutine[Any, Any, None]) -> None:
         """Runs `work` in the background. Call this inside the loop."""
         self._keep(work, self._submitted)
 
-    def finish_before_exit(self, work: Coroutine[Any, Any, None]) -> None:
+    def finish_before_exit(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Runs `work` in the background. An exiting process waits up to EXIT_SECONDS for it. Call this inside the loop."""
-        self._keep(work, self._unfinished)
+        return self._keep(work, self._unfinished)
 
     async def drain(self) -> None:
         """Ends all waits for locks, and waits for the work of `finish_before_exit`. This runs when the process exits."""
         # Held locks stay held. A daemon thread may still be working, and a release would skip the lock-delay.
-        for end in list(self.wait_cancelers):
-            end()
+        for session in list(self.sessions):
+            session.leave_queues()
         if self._unfinished:
             await asyncio.wait(self._unfinished)
 
@@ -139,17 +159,23 @@ class Engine:
                 self.loop.call_soon(self.run_inbox)
 
     def stop_if_idle(self) -> None:
-        """Ends the thread unless a session or a report needs it, and waits for that."""
-        is_stopping = self.submit(self._stop_if_idle())
-        deadline = monotonic() + EXIT_SECONDS
+        """Ends the thread and its helpers unless a lock or a caller needs them, and waits for that."""
+        # The garbage collector can call this in any thread.
+        if _thread.get_native_id() == self._thread_id:
+            return
+        is_stopping: Outcome[bool] = Outcome()
+        self.call(lambda: self.start(self._stop_if_idle(is_stopping)))
+        deadline = monotonic() + 2 * EXIT_SECONDS
         if is_stopping.wait(deadline) and is_stopping.get():
             self._stopped.wait(deadline)
             wait_until_gone(self._thread_id, deadline)
+            wait_for_helpers()
 
-    def _keep(self, work: Coroutine[Any, Any, None], tasks: set[asyncio.Task[Any]]) -> None:
+    def _keep(self, work: Coroutine[Any, Any, None], tasks: set[asyncio.Task[Any]]) -> asyncio.Task[None]:
         task = self.loop.create_task(work)
         tasks.add(task)
         task.add_done_callback(tasks.discard)
+        return task
 
     def _ring(self) -> None:
         if not self._is_stopping:
@@ -173,10 +199,7 @@ class Engine:
         self._stopped.succeed(None)
 
     async def _close_connections(self) -> None:
-        if others := asyncio.all_tasks() - {asyncio.current_task()}:
-            for task in others:
-                task.cancel()
-            await asyncio.wait(others)
+        await _cancel_other_tasks()
         self.pool.keep_only(set())
         # A transport closes its socket in the next turn of the loop.
         await asyncio.sleep(0)
@@ -200,17 +223,27 @@ class Engine:
         self._stop()
 
     def _is_idle(self) -> bool:
-        return not (self.wait_cancelers or self._unfinished or self._inbox)
+        return not (self.sessions or self._unfinished or self._inbox)
 
-    async def _stop_if_idle(self) -> bool:
+    def _is_needed(self) -> bool:
+        return bool(self.awaited or self._inbox) or any(session.is_in_use() for session in self.sessions)
+
+    async def _stop_if_idle(self, is_stopping: Outcome[bool]) -> None:
+        """Gives releases and reports as much time as an exit does, and then cancels the remaining work."""
         global _current
-        if self._unfinished:
-            await asyncio.wait(self._unfinished, timeout=TIDY_SECONDS / 2)
-        if not self._is_idle() or self._submitted != {asyncio.current_task()}:
-            return False
-        _current = None
-        self._stop()
-        return True
+        if not self._is_needed():
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(EXIT_SECONDS):
+                    await self.drain()
+        if not self._is_needed():
+            for session in list(self.sessions):
+                session.stop()
+            # A task that outlived `_current` would start the next engine.
+            await _cancel_other_tasks()
+        if not self._is_needed():
+            _current = None
+            self._stop()
+        is_stopping.succeed(self._is_stopping)
 
     def _stop(self) -> None:
         self._is_stopping = True
@@ -250,8 +283,15 @@ def engine() -> Engine:
 
 def prepare_for_fork() -> None:
     """Stops an idle engine in the master of uWSGI. A worker hangs if it inherits a thread's mutex or request for the GIL."""
-    if will_fork_in_c() and _current and not _current.is_inherited and threading.active_count() == 1:
+    if will_fork_in_c() and _current and not _current.is_inherited and not has_other_threads():
         _current.stop_if_idle()
+
+
+async def _cancel_other_tasks() -> None:
+    if others := asyncio.all_tasks() - {asyncio.current_task()}:
+        for task in others:
+            task.cancel()
+        await asyncio.wait(others)
 
 
 def _mutex() -> contextlib.AbstractContextManager[object]:

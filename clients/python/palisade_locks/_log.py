@@ -11,8 +11,9 @@ import warnings
 from collections import deque
 
 from ._clock import monotonic
+from ._helper_threads import start_helper
 from ._outcome import Outcome
-from ._threads import Work, new_mutex, run_in_thread
+from ._threads import Work, new_mutex
 
 # If this many records are waiting, further ones are dropped.
 RECORDS_MAX = 1000
@@ -37,10 +38,17 @@ class Worker:
                 return
             try:
                 self.is_running = True
-                run_in_thread(self._run)
+                self._start()
             except BaseException:
                 self.is_running = False
                 raise
+
+    def _start(self) -> None:
+        try:
+            start_helper(self._run, EXIT_SECONDS)
+        except RuntimeError:
+            # Python can't start threads while it exits.
+            self._run()
 
     def _run(self) -> None:
         while work := self._take():

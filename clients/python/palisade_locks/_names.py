@@ -7,13 +7,16 @@ import socket
 from typing import Any
 
 from ._clock import monotonic
-from ._threads import run_in_thread, unpatched
+from ._helper_threads import start_helper
+from ._threads import unpatched, will_fork_in_c
 
 # How long connections wait for a lookup before they use the last good addresses.
 PROMPT_SECONDS = 0.1
 # Limits the age of the addresses for a client that can't verify its cluster.
 RECENT_SECONDS = 30
 PREFETCH_SECONDS = 300
+# A lookup can't be canceled. With its default settings, the system's resolver gives up sooner than this.
+LOOKUP_SECONDS_MAX = 60
 
 # The result of `getaddrinfo`.
 Addresses = list[Any]
@@ -38,7 +41,11 @@ class HostName:
         """Returns the addresses, and whether they are current. If they aren't, the caller must verify the cluster there."""
         if self._is_numeric:
             return self._addresses, True
-        lookup = self._start()
+        try:
+            lookup = self._start()
+        except RuntimeError:
+            # Python can't start threads while it exits.
+            self._look_up(lookup := self._begin())
         patience = max(0, self._asked_at + PROMPT_SECONDS - monotonic())
         await asyncio.wait([lookup], timeout=patience if self._is_usable(can_verify=can_verify) else None)
         if not self._is_usable(can_verify=can_verify):
@@ -54,8 +61,9 @@ class HostName:
 
     def prefetch(self) -> None:
         """Finds the addresses before a failover needs them."""
-        if not self._is_numeric and monotonic() - self._asked_at > PREFETCH_SECONDS:
-            self._start()
+        if not self._is_numeric and monotonic() - self._asked_at > PREFETCH_SECONDS and not will_fork_in_c():
+            with contextlib.suppress(RuntimeError):
+                self._start()
 
     def trouble(self) -> str:
         """Returns a text if the last lookup has failed, or if the running one is late."""
@@ -71,11 +79,21 @@ class HostName:
         return bool(self._addresses) and (can_verify or is_recent)
 
     def _start(self) -> asyncio.Future[None]:
-        if not self._running:
-            self._running = lookup = asyncio.get_running_loop().create_future()
-            self._asked_at = monotonic()
+        """Returns the running lookup. Raises `RuntimeError` if that needs a thread, and Python can't start one."""
+        if self._running:
+            return self._running
+        lookup = self._begin()
+        try:
             # `loop.getaddrinfo` uses a thread pool that stops when the main thread ends, while other threads may still hold locks.
-            run_in_thread(lambda: self._look_up(lookup))
+            start_helper(lambda: self._look_up(lookup), LOOKUP_SECONDS_MAX)
+        except RuntimeError:
+            self._running = None
+            raise
+        return lookup
+
+    def _begin(self) -> asyncio.Future[None]:
+        self._running = asyncio.get_running_loop().create_future()
+        self._asked_at = monotonic()
         return self._running
 
     def _look_up(self, lookup: asyncio.Future[None]) -> None:

@@ -195,11 +195,19 @@ class Call:
                 if monotonic() >= deadline:
                     raise self.failure()
         finally:
-            while self._copies:
-                task, copy = self._copies.popitem()
-                copy.is_abandoned = True
-                if not copy.is_worth_finishing:
-                    task.cancel()
+            self.abandon()
+
+    def abandon(self) -> None:
+        """Makes sure that no copy is sent from now on. The caller must also cancel `send`."""
+        while self._copies:
+            task, copy = self._copies.popitem()
+            copy.is_abandoned = True
+            if not copy.is_worth_finishing:
+                task.cancel()
+
+    @property
+    def may_have_arrived(self) -> bool:
+        return self._sent_copies > 0
 
     def _has_failed_everywhere(self) -> bool:
         # A learned address that doesn't respond says nothing about the cluster.
@@ -228,7 +236,7 @@ class Call:
         error = self.failure()
         # A node that is down now may have put this request into the queue. Then keep trying, to keep the queue position.
         is_outage = any(self._errors[endpoint].name == "UNAVAILABLE" for endpoint in self._nodes.members.configured)
-        may_be_queued = (self._sent_copies > 0 or self._outlasts_outages) and is_outage
+        may_be_queued = (self.may_have_arrived or self._outlasts_outages) and is_outage
         # The denial of another node may be for an access token that has been replaced since.
         is_denied = error.name == "UNAUTHENTICATED" and (self._is_last_error_denial or not self._outlasts_outages)
         if is_denied or (error.name in ("TLS_FAILED", "UNAVAILABLE") and not may_be_queued):

@@ -54,6 +54,9 @@ class Outbox:
         self._is_sending = self._must_close = False
         self._limit = REQUESTS_MAX
         self._call = Call(session.nodes, "batch", "")
+        self._sender: asyncio.Task[None] | None = None
+        # Whether a batch before the current one may have reached a node.
+        self._has_sent = False
 
     def acquire(self, request: Request) -> None:
         self._acquires.append(request)
@@ -74,7 +77,16 @@ class Outbox:
         """Starts to send if there is something to do."""
         if not self._is_sending and (self._acquires or self._starts or self._releases or self._session.should_close()):
             self._is_sending = True
-            self._session.engine.finish_before_exit(self._send())
+            self._sender = self._session.engine.finish_before_exit(self._send())
+
+    def abort_if_unsent(self) -> bool:
+        """Stops sending if no node can know of the session, in which case nothing needs canceling. Returns whether it has."""
+        if self._has_sent or self._call.may_have_arrived:
+            return False
+        self._call.abandon()
+        if self._sender:
+            self._sender.cancel()
+        return True
 
     def failure(self) -> PalisadeError:
         """Returns why a request has no response yet."""
@@ -171,6 +183,7 @@ class Outbox:
         return RETRY_SECONDS if starts or acquires else 0
 
     async def _post(self, body: str, *, alone: bool) -> Response | Failure:
+        self._has_sent = self._has_sent or self._call.may_have_arrived
         self._call = Call(self._session.nodes, "batch", body)
         try:
             async with asyncio.timeout(RESPONSE_SECONDS):

@@ -49,10 +49,13 @@ class Session:
         self.renewal = Lease(Moment.now(), 0)
         self._outbox, self._poller = Outbox(self), Poller(self)
         self._timer = self.engine.loop.call_later(TICK_SECONDS, self._tick)
-        self.engine.wait_cancelers.add(self._leave_queues)
+        self.engine.sessions.add(self)
 
     def was_just_used(self) -> bool:
         return monotonic() - self._used_at < LINGER_SECONDS
+
+    def is_in_use(self) -> bool:
+        return bool(self.requests)
 
     def should_close(self) -> bool:
         return not self.requests and not self.is_over and not (self._lingers and self.was_just_used())
@@ -92,7 +95,7 @@ class Session:
         self.is_over = True
         self._timer.cancel()
         self._poller.stop()
-        self.engine.wait_cancelers.discard(self._leave_queues)
+        self.engine.sessions.discard(self)
 
     def check(self) -> float:
         """Returns the rest of the local lease. If that has run out, all locks are lost.
@@ -227,9 +230,12 @@ class Session:
             self._poller.renew()
         self._outbox.flush()
 
-    def _leave_queues(self) -> None:
-        """Runs when the process exits."""
+    def leave_queues(self) -> None:
+        """Runs when the process exits, and before a fork in C."""
         self._lingers = False
         for request in [request for request in self.requests.values() if not request.held]:
             self.release(request)
-        self._outbox.flush()
+        if self._outbox.abort_if_unsent():
+            self.stop()
+        else:
+            self._outbox.flush()

@@ -7,7 +7,7 @@ import traceback
 from collections.abc import Awaitable, Callable, Iterator
 
 from ._clock import monotonic
-from ._engine import engine
+from ._engine import engine, prepare_for_fork
 from ._errors import LockLost
 from ._failures import WorkEnd
 from ._held import Shard
@@ -67,6 +67,7 @@ def run_in_threads(create: Callable[[Starter], Member], work: Callable[[Shard], 
         member.leave()
         if running:
             running.wait()
+            prepare_for_fork()
     running.get()
 
 
@@ -127,4 +128,5 @@ async def run_in_tasks(create: Callable[[Starter], Member], work: Callable[[Shar
         member.leave()
         if not loop.is_closed():
             await running.wait_async()
+            prepare_for_fork()
     running.get()

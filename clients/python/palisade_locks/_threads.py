@@ -87,7 +87,10 @@ def new_gate() -> tuple[Work, Callable[[float], object]]:
 def will_fork_in_c() -> bool:
     """Returns whether this is the process of uWSGI that loads the application, and then forks the workers."""
     uwsgi = sys.modules.get("uwsgi")
-    return uwsgi is not None and hasattr(uwsgi, "worker_id") and uwsgi.worker_id() == 0
+    if uwsgi is None or not hasattr(uwsgi, "worker_id") or uwsgi.worker_id() != 0:
+        return False
+    # A mule has the same worker ID as the master.
+    return not (hasattr(uwsgi, "mule_id") and uwsgi.mule_id())
 
 
 def _is_patched() -> bool:

@@ -14,7 +14,7 @@ from typing import Any, cast
 
 from ._client import AsyncClient, Client
 from ._clock import monotonic
-from ._engine import engine
+from ._engine import engine, prepare_for_fork
 from ._keys import Keys, Unverified
 from ._log import log
 from ._nodes import CALLER_SECONDS
@@ -41,6 +41,7 @@ class Verifier:
             unverified = Unverified.parse(text)
             if self._keys.is_refresh_due(unverified):
                 engine().submit(self._keys.refresh(unverified)).wait(monotonic() + CALLER_SECONDS)
+                prepare_for_fork()
             return self._accept(unverified)
 
     async def verify_async(self, text: str | None) -> Sequencer:
@@ -49,6 +50,7 @@ class Verifier:
             unverified = Unverified.parse(text)
             if self._keys.is_refresh_due(unverified):
                 await engine().submit(self._keys.refresh(unverified)).wait_async(monotonic() + CALLER_SECONDS)
+                prepare_for_fork()
             return self._accept(unverified)
 
     def flask(self, view: View) -> View:

@@ -5,6 +5,7 @@ import weakref
 from collections.abc import Callable
 from typing import Any
 
+from .._engine import prepare_for_fork
 from .._held import Held
 from .._outcome import Outcome
 from .._pending import recording_deadline
@@ -162,6 +163,7 @@ class Link:
             # A connection can also be closed outside its event loop.
             with contextlib.suppress(Exception):
                 self.raw.run_async(lambda _: record.wait_async(recording_deadline()))
+        prepare_for_fork()
 
     def run(self, sql: str) -> int:
         with contextlib.closing(self.own("cursor")()) as cursor:

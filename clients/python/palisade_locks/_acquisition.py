@@ -8,6 +8,7 @@ import os
 import socket
 import sys
 import weakref
+from collections.abc import Callable
 
 from ._clock import monotonic
 from ._engine import Watch, engine
@@ -15,15 +16,17 @@ from ._errors import LockLost, LockTimeout, PalisadeError
 from ._held import Held
 from ._http import Document
 from ._log import log
-from ._nodes import Link
+from ._nodes import RESPONSE_SECONDS, Link
 from ._outcome import Outcome
 from ._request import Request
 from ._session import Session
 
 # After a timeout, the cluster has this long to confirm that the lock is busy.
 CONFIRM_SECONDS = 1.8
-# The caller stops waiting this long after its timeout, whatever the engine does. The README promises 2 s.
-OVERTIME_SECONDS = 1.9
+# A request that doesn't queue has as long as any other call, so that it can try several nodes.
+TRY_SECONDS = RESPONSE_SECONDS
+# The caller stops waiting this long after those times, whatever the engine does. The README promises 2 s after a timeout.
+OVERTIME_SECONDS = 0.1
 # The cluster's default.
 LOCK_DELAY_MS = 15_000
 CLIENT_NAME_BYTES_MAX = 128
@@ -61,20 +64,25 @@ class Acquisition:
     before anything is sent, and calls `end` in every case. Where it can't, the engine ends the acquisition: see `watch` and `loop`.
     """
 
-    def __init__(self, sessions: Sessions, options: Document, timeout: float | None, patience: float = CONFIRM_SECONDS) -> None:
-        self.sessions, self.options, self._timeout, self._patience = sessions, options, timeout, patience
+    def __init__(self, sessions: Sessions, options: Document, timeout: float | None) -> None:
+        self.sessions, self.options, self.timeout = sessions, options, timeout
         self._json = json.dumps(options | {"wait": timeout != 0})
         self._current: tuple[Session, Request] | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._watch: Watch | None = None
         self._is_ending = False
         self.began = monotonic()
-        self.deadline = math.inf if timeout is None else self.began + timeout + OVERTIME_SECONDS
+        self._give_up_at = math.inf if timeout is None else self.began + (timeout + CONFIRM_SECONDS if timeout else TRY_SECONDS)
+        self.deadline = self._give_up_at + OVERTIME_SECONDS
         self.engine = engine()
         # The event loop without which the caller can't continue. Set it before `start`.
         self.loop: asyncio.AbstractEventLoop | None = None
         # A scheduler doesn't repeat a tick, so a job with a timeout waits through an outage.
         self.is_job = False
+        # These run in the engine when the request starts.
+        self.on_start: list[Callable[[], None]] = []
+        # The owner has been warned that it waits for this hold.
+        self.was_requested_again = False
         # The application has the lock, so work under it may run.
         self.is_delivered = False
         # The caller has called `end`.
@@ -88,6 +96,11 @@ class Acquisition:
         """Returns whether the application no longer uses the lock, or never has in this process."""
         watch = self._watch
         return self.has_ended or self._is_ending or (watch is not None and watch() is None) or self.engine.is_inherited
+
+    @property
+    def was_queued(self) -> bool:
+        """Returns whether the cluster has accepted the request. Only the engine may ask."""
+        return self._current is not None and self._current[1].index > 0
 
     def watch(self, guard: weakref.ref[object] | None) -> Anchor | None:
         """Ends the acquisition with the guard of a `with` statement. Without a guard, it ends with the returned anchor."""
@@ -119,17 +132,20 @@ class Acquisition:
     def _start(self) -> None:
         if self._is_ending:
             return
-        if self._timeout == 0:
-            self._timer = self.engine.loop.call_at(self.began + self._patience, self._give_up)
-        elif self._timeout is not None:
-            self._timer = self.engine.loop.call_at(self.began + self._timeout, self._time_out, self._timeout)
+        while self.on_start:
+            self.on_start.pop()()
+        if self.timeout == 0:
+            self._timer = self.engine.loop.call_at(self._give_up_at, self._give_up)
+        elif self.timeout is not None:
+            self._timer = self.engine.loop.call_at(self.began + self.timeout, self._time_out, self.timeout)
         if self.loop:
             self.engine.checks.add(self._check_loop)
-        self._send(Request(self.options, self._json, self._decide, waits=self._timeout != 0))
+        self._send(Request(self.options, self._json, self._decide, waits=self.timeout != 0))
 
     def _send(self, request: Request) -> None:
-        if self.is_job and self._timeout:
-            request.is_patient = request.warns_of_outage = True
+        request.is_job = self.is_job
+        if self.is_job and self.timeout:
+            request.is_patient = True
         session = self.sessions.current()
         self._current = session, request
         session.add(request)
@@ -150,7 +166,7 @@ class Acquisition:
         # Callers take `LockTimeout` to mean that somebody else holds the lock, so the cluster must have said that.
         if self._current:
             session, request = self._current
-            self._timer = self.engine.loop.call_at(self.began + timeout + self._patience, self._give_up)
+            self._timer = self.engine.loop.call_at(self._give_up_at, self._give_up)
             detail = f"could not acquire {request.name} within {timeout:g} s"
             session.time_out(request, LockTimeout("WAIT_TIMED_OUT", detail, "Try again, or wait longer."))
 

@@ -26,6 +26,9 @@ from ._shard_work import run_in_tasks, run_in_threads
 L = TypeVar("L", Lock, AsyncLock)
 T = TypeVar("T")
 
+TTL_SECONDS_MIN = 2
+TTL_SECONDS_MAX = 86_400
+HOLD_MAX_SECONDS_MIN = 1
 HOLD_MAX_SECONDS_MAX = 30 * 86_400
 
 
@@ -42,7 +45,7 @@ class BaseClient(Generic[L]):
     _lock_type: type[L]
 
     def __init__(self, nodes: Nodes, client_name: str | None) -> None:
-        if not 2 <= nodes.ttl <= 86_400:
+        if not TTL_SECONDS_MIN <= nodes.ttl <= TTL_SECONDS_MAX:
             raise ValueError(f"the TTL must be between 2 s and 24 h, but is {nodes.ttl} s")
         self._nodes, self._client_name = Link(nodes), client_name
         self._sessions = Sessions(self._nodes, client_name)
@@ -78,7 +81,7 @@ class BaseClient(Generic[L]):
         if lock_delay is not None:
             request["lock_delay_ms"] = round(seconds(lock_delay) * 1000)
         if hold_max is not None:
-            if not 1 <= seconds(hold_max) <= HOLD_MAX_SECONDS_MAX:
+            if not HOLD_MAX_SECONDS_MIN <= seconds(hold_max) <= HOLD_MAX_SECONDS_MAX:
                 raise PalisadeError("BAD_ARGUMENT", f"hold_max must be between 1 s and 30 days, but is {seconds(hold_max)} s")
             request["hold_max_ms"] = round(seconds(hold_max) * 1000)
         return self._lock_type(self._sessions, request, timeout)

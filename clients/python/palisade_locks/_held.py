@@ -11,7 +11,7 @@ from ._errors import LockLost
 from ._http import Document
 from ._local_lease import LocalLease
 from ._nodes import Nodes
-from ._rules import Lease, Moment
+from ._rules import HOLD_MAX_DRIFT, Lease, Moment
 from ._threads import Work, greenlet_starter, new_mutex, run_in_thread
 from ._uncommitted import Job
 
@@ -60,7 +60,8 @@ class HoldState:
 
 
 def hold_max_loss(name: str, limit: Lease) -> LockLost:
-    return LockLost("LOCK_LOST", f"held {name} for longer than its hold_max of {limit.safe:g} s", STOP_ADVICE)
+    hold_max = limit.safe / (1 - HOLD_MAX_DRIFT)
+    return LockLost("LOCK_LOST", f"held {name} for longer than its hold_max of {hold_max:g} s", STOP_ADVICE)
 
 
 class Held:

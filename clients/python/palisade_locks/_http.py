@@ -22,6 +22,8 @@ NAMES_MAX = 1024
 PERMITS_MAX = 2
 # A connection that was idle for longer isn't reused, because firewalls silently drop idle connections.
 IDLE_SECONDS_MAX = 30
+# A host name can resolve to several nodes, and one may be down. So a connection tries the next address after this time.
+ADDRESS_SECONDS = 1
 
 
 @dataclass(eq=False)
@@ -152,8 +154,7 @@ class Pool:
                     new: socket.socket = cleanup.enter_context(unpatched(socket, "socket")(family, kind, protocol))
                     self._sockets.add(new)
                     new.setblocking(False)
-                    # A host name can resolve to several nodes, and one may be down. So try the next address after 1 s.
-                    async with asyncio.timeout(1 if tried + 1 < len(addresses) or not is_current else None):
+                    async with asyncio.timeout(ADDRESS_SECONDS if tried + 1 < len(addresses) or not is_current else None):
                         await asyncio.get_running_loop().sock_connect(new, address)
                     cleanup.pop_all()
                     if tried:

@@ -12,7 +12,6 @@ import sys
 import threading
 import weakref
 from collections.abc import Awaitable, Callable, Coroutine
-from contextvars import ContextVar
 from types import FrameType
 from typing import Any, ParamSpec, TypeVar
 
@@ -26,7 +25,9 @@ from ._held import Held
 from ._http import Document
 from ._nodes import CALLER_SECONDS
 from ._pending import pending_of
+from ._request import modes_of
 from ._rules import Seconds, seconds
+from ._self_wait import guard_against_self_wait, note_hold
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -38,10 +39,6 @@ CLEANUP_SECONDS = 0.5
 # If a fence rejects a write, the async block gets `StaleToken` and the lock is lost. The block is canceled only after this time,
 # because an immediate cancellation would interrupt its rollback.
 ROLLBACK_SECONDS = 1
-
-
-# What the current thread or task has acquired, with the owners. `_prepare` uses it to detect a caller that would wait for itself.
-_enclosing: ContextVar[tuple[tuple[object, weakref.ref[Acquisition]], ...]] = ContextVar("palisade_locks.enclosing", default=())
 
 
 class BaseLock:
@@ -57,31 +54,25 @@ class BaseLock:
         known: dict[str, Acquired] = vars(self)
         return known.get("_by_acquire") or known.setdefault("_by_acquire", Acquired(self._request["lock"]))
 
-    def _prepare(self, owner: object, timeout: float | None) -> Acquisition:
-        name = self._request["lock"]
-        if timeout != 0 and pending_of(owner, self._sessions, name):
-            raise RuntimeError(f"this thread or task holds {name} until the work of its `once` block is committed; commit first")
-        if timeout is None and self._request["capacity"] == 1:
-            for holder, reference in _enclosing.get():
-                other = reference()
-                if other and holder is owner and other.sessions is self._sessions and other.options["lock"] == name:
-                    held = other.granted.get()
-                    if not other.is_over and held.remaining and not (held.shared and self._request["mode"] == "shared"):
-                        raise RuntimeError(f"this thread or task already holds {name}, so it would wait for itself forever")
+    def _prepare(self, owner: object, timeout: float | None, caller: object = None) -> Acquisition:
+        for name in modes_of(self._request):
+            if timeout != 0 and pending_of(owner, self._sessions, name):
+                detail = f"this thread or task holds {name} until the work of its `once` block is committed"
+                raise RuntimeError(f"{detail}; commit first")
         acquisition = Acquisition(self._sessions, self._request, timeout)
+        guard_against_self_wait(acquisition, owner, caller)
         acquisition.is_job = self._is_job
         return acquisition
 
     def _prepare_acquire(self, owner: object, caller: object, blocking: bool, blocking_timeout: Seconds | None) -> Acquisition:
         timeout = self._timeout if blocking_timeout is None else _checked_timeout(blocking_timeout)
         self._acquired.begin(owner, caller)
-        return self._prepare(owner, timeout if blocking else 0)
+        return self._prepare(owner, timeout if blocking else 0, caller)
 
     def _begin(self, owner: object, acquisition: Acquisition, anchor: object) -> Block:
         held = acquisition.granted.get()._with_anchor(anchor)
         held.check()
-        running = [entry for entry in _enclosing.get() if (other := entry[1]()) and not other.has_ended]
-        _enclosing.set((*running, (owner, weakref.ref(acquisition))))
+        note_hold(owner, acquisition)
         acquisition.is_delivered = True
         return Block(owner, acquisition, held)
 

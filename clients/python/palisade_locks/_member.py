@@ -19,7 +19,7 @@ from ._failures import Failures, Rests, WorkEnd
 from ._held import Held, Shard
 from ._http import Document
 from ._log import log
-from ._nodes import RESPONSE_SECONDS, Link
+from ._nodes import Link
 from ._outcome import Outcome
 from ._roster import Roster, Target
 
@@ -156,7 +156,7 @@ class Member:
     async def _take_part(self) -> None:
         """Joins the group, and returns when this process has left it or lost its seat."""
         request = self._group.request("members", MEMBERS_MAX, str(self._group.count))
-        joining = Acquisition(self._sessions, request, 0, RESPONSE_SECONDS)
+        joining = Acquisition(self._sessions, request, 0)
         joining.start()
         try:
             await joining.granted.wait_async()

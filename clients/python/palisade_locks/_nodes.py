@@ -34,6 +34,10 @@ CALLER_SECONDS = RESPONSE_SECONDS + 2
 # A call gives up only after all nodes have been refusing it or unreachable for this long. One refusal isn't enough, because the
 # nodes don't all learn a new access token at the same moment.
 REFUSED_SECONDS = 3
+# A caller that has waited this long without any response gets a warning.
+OUTAGE_SECONDS = 3
+# The longest hedge delay of an urgent call. Its caller gives up in under 2 s, which must be enough to ask other nodes.
+URGENT_SECONDS = 0.5
 # A node refuses a client immediately. So it has accepted a poll that was open for this long.
 ACCEPTED_SECONDS = 2
 # A second copy for the same node uses a new connection, in case the first one is dead. This matters if the only endpoint is a
@@ -82,12 +86,21 @@ class Nodes:
         self.cluster_id: str | None = None
         # The token base in the last successful response.
         self._token_base = 0
+        # When a node last gave a final response, and when the client last logged an outage.
+        self.answered_at = self._warned_at = -math.inf
+
+    def warn_of_outage(self, waiter: str, error: PalisadeError) -> None:
+        """Logs one warning for each outage, however many callers are waiting."""
+        if self._warned_at <= self.answered_at:
+            self._warned_at = monotonic()
+            log.warning("%s is waiting for the cluster: %s", waiter, error)
 
     async def open(self, endpoint: str) -> Connection:
         self.context = self.context.read_again()
         return await engine().pool.open(endpoint, self.context, self._token_base)
 
     def learn(self, response: Response) -> None:
+        self.answered_at = monotonic()
         if response.status == 200 and response.token_base:
             self._token_base = response.token_base
         if addresses := response.document.get("addresses"):
@@ -154,7 +167,9 @@ class Call:
         is_poll: bool = False,
         outlasts_outages: bool = False,
         on_failure: Callable[[PalisadeError], None] | None = None,
+        waiter: Callable[[], str] | None = None,
     ) -> None:
+        """`waiter` returns who is waiting for this call, for the outage warning, or an empty text if nobody is."""
         self._nodes, self._operation, self._body = nodes, operation, body.encode()
         self._is_poll, self._outlasts_outages, self._on_failure = is_poll, outlasts_outages, on_failure
         self._endpoints, self._learned = nodes.members.in_order(), nodes.members.learned
@@ -166,8 +181,9 @@ class Call:
         # The last error of each endpoint since the last final response.
         self._errors: dict[str, PalisadeError] = {}
         self._copies: dict[asyncio.Task[Response | None], Copy] = {}
-        self._has_warned = False
-        self._began = monotonic()
+        self._waiter = waiter
+        self.is_urgent = False
+        self._began = self._quiet_since = monotonic()
         self._failing_since: float | None = None
         self._is_last_error_denial = False
         # The number of copies that may have taken effect. Those refused for a bad credential or missing TLS don't count.
@@ -190,6 +206,8 @@ class Call:
                     self._failing_since = self._failing_since or monotonic()
                     if monotonic() - self._failing_since > REFUSED_SECONDS:
                         self._give_up_or_warn()
+                elif self._is_silent():
+                    self._warn()
                 await asyncio.sleep(pause)
                 pause = min(pause + 0.025, 0.25)
                 if monotonic() >= deadline:
@@ -241,9 +259,17 @@ class Call:
         is_denied = error.name == "UNAUTHENTICATED" and (self._is_last_error_denial or not self._outlasts_outages)
         if is_denied or (error.name in ("TLS_FAILED", "UNAVAILABLE") and not may_be_queued):
             raise error
-        if self._is_poll and not self._has_warned:
-            self._has_warned = True
-            log.warning("still waiting for a lock, but the cluster is unavailable: %s", error)
+        self._warn()
+
+    def _is_silent(self) -> bool:
+        """Returns whether a response has been due for OUTAGE_SECONDS, and no other call has had one either."""
+        due = max(self._quiet_since, self._nodes.answered_at) + (self._hedge_delay if self._is_poll else 0)
+        return monotonic() - due >= OUTAGE_SECONDS
+
+    def _warn(self) -> None:
+        if self._waiter and (waiter := self._waiter()):
+            self._nodes.warn_of_outage(waiter, self.failure())
+            self._waiter = None
 
     def _start(self, endpoint: str) -> Copy:
         """Starts a copy. If the node already has the maximum number of copies, the returned copy is never sent."""
@@ -270,6 +296,8 @@ class Call:
             # Behind a load balancer, all learned addresses may be silent. They must not use up the lease.
             if newest.endpoint in self._learned and newest.endpoint != self._endpoints[0] and self._is_idempotent:
                 limit = min(limit, 2) / 4
+            if self.is_urgent:
+                limit = min(limit, URGENT_SECONDS)
             left = min(newest.began + limit, deadline) - monotonic()
             if left <= 0 or not self._copies:
                 return None
@@ -324,6 +352,9 @@ class Call:
         self._is_last_error_denial = error.name in ("UNAUTHENTICATED", "TLS_FAILED")
         if self._is_poll and copy.is_sent and monotonic() - copy.began >= ACCEPTED_SECONDS:
             self._failing_since = None
+            # The node has stopped. One that answers with an error may have had no leader all along.
+            if error.name == "UNAVAILABLE":
+                self._quiet_since = monotonic()
 
     async def _connect(self, copy: Copy, *, may_reuse: bool) -> Connection:
         nodes, pool, endpoint = self._nodes, engine().pool, copy.endpoint

@@ -79,6 +79,10 @@ class Outbox:
             self._is_sending = True
             self._sender = self._session.engine.finish_before_exit(self._send())
 
+    def hurry(self) -> None:
+        """Asks other nodes sooner, because a caller's timeout has passed before any response."""
+        self._call.is_urgent = True
+
     def abort_if_unsent(self) -> bool:
         """Stops sending if no node can know of the session, in which case nothing needs canceling. Returns whether it has."""
         if self._has_sent or self._call.may_have_arrived:
@@ -184,7 +188,7 @@ class Outbox:
 
     async def _post(self, body: str, *, alone: bool) -> Response | Failure:
         self._has_sent = self._has_sent or self._call.may_have_arrived
-        self._call = Call(self._session.nodes, "batch", body)
+        self._call = Call(self._session.nodes, "batch", body, waiter=self._session.first_waiter)
         try:
             async with asyncio.timeout(RESPONSE_SECONDS):
                 response = await self._call.send()
@@ -226,9 +230,8 @@ class Outbox:
             return False
         if failure.result.scope == "request":
             self._session.lease.failure = failure.error
-        elif request.warns_of_outage:
-            request.warns_of_outage = False
-            log.warning("the job %s is waiting for the cluster: %s", request.name, failure.error)
+        elif not request.held:
+            self._session.nodes.warn_of_outage(request.waiter, failure.error)
         request.is_patient = request.is_patient or failure.result.timed_out
         return True
 

@@ -71,7 +71,8 @@ class Poller:
 
         body = json.dumps({"key": session.key, "after": self._after} | fields)
         try:
-            call = Call(session.nodes, "poll", body, is_poll="wait_ms" in fields, outlasts_outages=True, on_failure=note)
+            is_poll, waiter = "wait_ms" in fields, session.first_waiter
+            call = Call(session.nodes, "poll", body, is_poll=is_poll, outlasts_outages=True, on_failure=note, waiter=waiter)
             response = await call.send()
             if response.action != "done":
                 raise response.error()

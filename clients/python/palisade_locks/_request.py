@@ -12,7 +12,12 @@ from ._held import Held
 from ._http import Document
 from ._local_lease import LocalLease
 from ._nodes import Nodes, Response
-from ._rules import Lease, Moment
+from ._rules import HOLD_MAX_DRIFT, Lease, Moment
+
+
+def modes_of(options: Document) -> dict[str, str]:
+    """Returns the mode of each lock of an acquire request, by name."""
+    return {options["lock"]: options["mode"]}
 
 
 @dataclass(eq=False, slots=True)
@@ -27,8 +32,7 @@ class Request:
     is_patient: bool = False
     # It is set once the caller's timeout has passed, and is the result if the cluster says that the lock is busy.
     timeout: LockTimeout | None = None
-    # It is set until the warning is logged. A job with wrong endpoints would otherwise wait in silence.
-    warns_of_outage: bool = False
+    is_job: bool = False
     number: int = 0
     was_sent: bool = False
     # A log entry at which the request waited or held. It is 0 until the cluster has responded.
@@ -51,6 +55,11 @@ class Request:
         return str(self.options["lock"])
 
     @property
+    def waiter(self) -> str:
+        """Names the request in the outage warning."""
+        return f"the job {self.name}" if self.is_job else f"the request for {self.name}"
+
+    @property
     def kind(self) -> Kind:
         if not self.waits:
             return "try"
@@ -59,7 +68,7 @@ class Request:
     def start(self) -> Document:
         """Returns the item that starts the nodes' timer for `hold_max`. The client's limit counts from the first such item."""
         assert self.grant
-        self.limit = self.limit or Lease(Moment.now(), self.options["hold_max_ms"] / 1000)
+        self.limit = self.limit or Lease(Moment.now(), self.options["hold_max_ms"] / 1000 * (1 - HOLD_MAX_DRIFT))
         return {"number": self.number, "token": self.grant["token"]}
 
     def finish(self, loss: LockLost | None = None) -> None:
@@ -94,6 +103,7 @@ class Owner(Protocol):
     last_number: int
     renewal: Lease
 
+    def first_waiter(self) -> str: ...
     def should_close(self) -> bool: ...
     def stop(self) -> None: ...
     def check(self) -> float: ...

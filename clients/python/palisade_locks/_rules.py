@@ -11,6 +11,10 @@ from . import _clock
 Action = Literal["done", "another node", "timeout", "lost", "error"]
 Seconds = float | timedelta
 
+# The client subtracts this share from `hold_max`, because the cluster's clock may be faster.
+HOLD_MAX_DRIFT = 0.01
+HEDGE_SECONDS_MAX = 2.0
+
 
 class Moment(NamedTuple):
     """A point in time on two clocks, because the monotonic clock can stop while the machine is suspended."""
@@ -66,7 +70,7 @@ def renewal_due(response: dict[str, int]) -> float:
 
 def hedge_delay(ttl: float) -> float:
     """Returns how long the client waits for a node before it also asks the next one."""
-    return min(2.0, max(0.25, ttl / 10))
+    return min(HEDGE_SECONDS_MAX, max(0.25, ttl / 10))
 
 
 def poll_wait(ttl: float) -> float:

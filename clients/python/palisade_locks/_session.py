@@ -57,6 +57,10 @@ class Session:
     def is_in_use(self) -> bool:
         return bool(self.requests)
 
+    def first_waiter(self) -> str:
+        """Describes the oldest request that has no lock yet. The result is empty if there is none."""
+        return next((request.waiter for request in self.requests.values() if not request.held), "")
+
     def should_close(self) -> bool:
         return not self.requests and not self.is_over and not (self._lingers and self.was_just_used())
 
@@ -73,6 +77,8 @@ class Session:
         request.timeout = timeout
         if request in self.waiters:
             self.fail(request, timeout)
+        else:
+            self._outbox.hurry()
 
     def give_up(self, request: Request) -> None:
         """Ends a wait to which no node has responded in time."""

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from cluster import CallFailed, wait_until
 
+from palisade_locks._log import log
 from palisade_locks.fence import Sequencer
 
 ROOT = Path(__file__).resolve().parents[1]
@@ -43,6 +44,11 @@ def ended_hold(client, name, **options):
     """
     with client.lock(name, **options) as held:
         return Sequencer(held.name, held.token, held.slot, held.shared, held.client, held.sequencer)
+
+
+def warnings_about(caplog, text):
+    log.flush()
+    return [message for message in caplog.messages if text in message]
 
 
 def break_lock(cluster, held):

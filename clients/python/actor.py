@@ -85,6 +85,30 @@ class Actor:
         held = await self.enter(call, self.client.lock(call["name"], **options_of(call)))
         return {"token": held.token, "slot": held.slot, "sequencer": held.sequencer}
 
+    async def lock_all(self, call):
+        names, shared = ([each["name"] for each in call["locks"] if each.get("shared", False) == mode] for mode in (False, True))
+        locks = await self.enter(call, self.client.lock_all(names, shared=shared, **options_of(call)))
+        ordered = [locks[each["name"]] for each in call["locks"]]
+        return {"locks": [{"name": held.name, "token": held.token, "sequencer": held.sequencer} for held in ordered]}
+
+    async def observe(self, call):
+        observer = self.client.observe(call["name"])
+        self.waiting[call["id"]] = asyncio.current_task()
+
+        def report(holder):
+            print_line(event="holder", observer=call["id"], holder=holder and dataclasses.asdict(holder))
+
+        def follow():
+            for holder in observer:
+                loop.call_soon_threadsafe(report, holder)
+
+        if IS_ASYNC:
+            async for holder in observer:
+                report(holder)
+        else:
+            with contextlib.closing(observer):
+                await asyncio.to_thread(follow)
+
     async def once(self, call):
         run = await self.enter(call, self.client.once(call["name"], key=call["key"], **options_of(call)))
         return {"ran": True, "token": run.token, "idempotency_key": run.idempotency_key} if run else {"ran": False}
@@ -122,7 +146,11 @@ class Actor:
             working.cancel()
 
     async def check(self, call):
-        self.holds[call["lock"]][0].check()
+        self.held_of(call).check()
+
+    def held_of(self, call):
+        held = self.holds[call["lock"]][0]
+        return held[call["name"]] if "name" in call else held
 
     async def unlock(self, call):
         _, finished, working = self.holds[call["lock"]]
@@ -165,7 +193,7 @@ class Actor:
         return {"checks": len(results), "elapsed_ms": round((time.monotonic() - began) * 1000)}
 
     async def sequencer(self, call):
-        return {"sequencer": self.holds[call["lock"]][0].sequencer}
+        return {"sequencer": self.held_of(call).sequencer}
 
 
 def options_of(call):

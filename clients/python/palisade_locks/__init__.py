@@ -15,18 +15,25 @@ from ._client import AsyncClient, Client, Holder, connect, connect_async
 from ._errors import LockLost, LockTimeout, PalisadeError
 from ._held import Held, Shard
 from ._lock import AsyncLock, Lock
+from ._lock_set import AsyncLockSet, HeldSet, LockSet
+from ._observer import AsyncObserver, Observer
 from ._once import Run
 
 __all__ = [
     "AsyncClient",
     "AsyncLock",
+    "AsyncLockSet",
+    "AsyncObserver",
     "CheckResult",
     "Client",
     "Held",
+    "HeldSet",
     "Holder",
     "Lock",
     "LockLost",
+    "LockSet",
     "LockTimeout",
+    "Observer",
     "PalisadeError",
     "Run",
     "Shard",

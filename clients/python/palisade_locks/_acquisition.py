@@ -18,7 +18,7 @@ from ._http import Document
 from ._log import log
 from ._nodes import RESPONSE_SECONDS, Link
 from ._outcome import Outcome
-from ._request import Request
+from ._request import Request, describe
 from ._session import Session
 
 # After a timeout, the cluster has this long to confirm that the lock is busy.
@@ -58,7 +58,7 @@ class Anchor:
 
 
 class Acquisition:
-    """Acquires and releases one lock. `timeout` is in seconds: 0 doesn't wait, and `None` waits forever.
+    """Acquires and releases the locks of one request. `timeout` is in seconds: 0 doesn't wait, and `None` waits forever.
 
     `start` and `end` can be called from any thread, and `granted` and `ended` deliver their results. The caller has this object
     before anything is sent, and calls `end` in every case. Where it can't, the engine ends the acquisition: see `watch` and `loop`.
@@ -101,6 +101,11 @@ class Acquisition:
     def was_queued(self) -> bool:
         """Returns whether the cluster has accepted the request. Only the engine may ask."""
         return self._current is not None and self._current[1].index > 0
+
+    @property
+    def awaits_release(self) -> bool:
+        """Returns whether the caller should wait for `ended`. After a loss, only the rest of a broken set is released."""
+        return not self.granted.get()._loss or "locks" in self.options
 
     def watch(self, guard: weakref.ref[object] | None) -> Anchor | None:
         """Ends the acquisition with the guard of a `with` statement. Without a guard, it ends with the returned anchor."""
@@ -187,14 +192,16 @@ class Acquisition:
         """Ends an acquisition that nobody can end. Work may still run under the lock, so it stays for its lock-delay."""
         held = self._current[1].held if self._current else None
         if held and self.is_delivered and not self.has_ended and held.remaining:
-            detail = f"stopped holding {held.name}, because {why} before the release"
+            detail = f"stopped holding {describe(self.options)}, because {why} before the release"
             log.leak(f"{detail}; use a `with` statement, or keep the lock object and call `release`")
             held._lose(LockLost("LOCK_LOST", detail))
             self._end(lease=0)
+        elif held and self.is_delivered and not self.has_ended:
+            self._end(has_work_stopped=False)
         else:
             self._end()
 
-    def _end(self, lease: float | None = None) -> None:
+    def _end(self, lease: float | None = None, *, has_work_stopped: bool = True) -> None:
         if self._is_ending:
             return
         self._is_ending = True
@@ -208,7 +215,8 @@ class Acquisition:
         self._current = None
         if request.held:
             request.held._release()
-        if not (request.held and request.held._loss):
+        has_unbroken_locks = request.is_partly_broken and session.is_active(request)
+        if not (request.held and request.held._loss) or (has_unbroken_locks and has_work_stopped):
             request.when_finished(functools.partial(self._finish, request))
             session.release(request)
             return

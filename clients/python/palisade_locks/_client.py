@@ -4,8 +4,7 @@ import functools
 import inspect
 import os
 import threading
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from typing import Any, Generic, TypeVar
 
 from . import _context
@@ -15,9 +14,13 @@ from ._clock import monotonic
 from ._engine import engine, prepare_for_fork
 from ._errors import PalisadeError
 from ._held import Shard
+from ._holder_poll import Holder as Holder
+from ._http import Document
 from ._lock import AsyncLock, Lock
+from ._lock_set import AsyncLockSet, LockSet, parts_of
 from ._member import Group, Member, Starter
 from ._nodes import CALLER_SECONDS, Link, Nodes
+from ._observer import AsyncObserver, Observer, Observers
 from ._once import AsyncOnce, Once
 from ._record import label
 from ._rules import Seconds, seconds
@@ -32,15 +35,6 @@ HOLD_MAX_SECONDS_MIN = 1
 HOLD_MAX_SECONDS_MAX = 30 * 86_400
 
 
-@dataclass(frozen=True)
-class Holder:
-    """The holder of a lock, as others see it."""
-
-    token: int
-    client: str
-    metadata: str
-
-
 class BaseClient(Generic[L]):
     _lock_type: type[L]
 
@@ -50,6 +44,7 @@ class BaseClient(Generic[L]):
         self._nodes, self._client_name = Link(nodes), client_name
         self._sessions = Sessions(self._nodes, client_name)
         self._checker = Checker(self._nodes)
+        self._observers = Observers(self._nodes)
 
     def lock(
         self,
@@ -72,19 +67,8 @@ class BaseClient(Generic[L]):
             lock_delay: The seconds for which nobody gets the lock after your lease expires. `None` is the cluster's setting.
             hold_max: Lose the lock after this many seconds, from 1 s to 30 days, so that work that hangs can't keep it.
         """
-        request = {
-            "lock": name,
-            "capacity": capacity,
-            "mode": "shared" if shared else "exclusive",
-            "metadata": metadata,
-        }
-        if lock_delay is not None:
-            request["lock_delay_ms"] = round(seconds(lock_delay) * 1000)
-        if hold_max is not None:
-            if not HOLD_MAX_SECONDS_MIN <= seconds(hold_max) <= HOLD_MAX_SECONDS_MAX:
-                raise PalisadeError("BAD_ARGUMENT", f"hold_max must be between 1 s and 30 days, but is {seconds(hold_max)} s")
-            request["hold_max_ms"] = round(seconds(hold_max) * 1000)
-        return self._lock_type(self._sessions, request, timeout)
+        request = {"lock": name, "capacity": capacity, "mode": "shared" if shared else "exclusive"}
+        return self._lock_type(self._sessions, request | _options(metadata, lock_delay, hold_max), timeout)
 
     def _member(self, name: str, count: int, lock_delay: Seconds | None, handover: Seconds) -> Callable[[Starter], Member]:
         group = Group(name, count, None if lock_delay is None else seconds(lock_delay), seconds(handover))
@@ -105,6 +89,31 @@ class Client(BaseClient[Lock]):
     """Acquires locks. Threads can share a client, and it continues to work after a fork. Create it with `connect`."""
 
     _lock_type = Lock
+
+    def lock_all(
+        self,
+        names: Iterable[str],
+        *,
+        timeout: Seconds | None = None,
+        shared: bool | Iterable[str] = False,
+        metadata: str = "",
+        lock_delay: Seconds | None = None,
+        hold_max: Seconds | None = None,
+    ) -> LockSet:
+        """Works like `lock`, but acquires up to 64 locks in one request: all of them or none, so their order doesn't matter.
+
+        The value of the block maps each name to its `Held`. `shared` lists further locks to hold in shared mode, or is `True` to
+        share all of `names`. The other options apply to every lock.
+        """
+        return LockSet(self._sessions, {"locks": parts_of(names, shared)} | _options(metadata, lock_delay, hold_max), timeout)
+
+    def observe(self, name: str) -> Observer:
+        """Returns an iterator over the current holder of a lock and each later one, with `None` while nobody holds it.
+
+        It continues through outages, and skips holders that have already gone when you ask for the next one.
+        Leave the loop or call `close` to stop it.
+        """
+        return Observer(self._observers, name)
 
     def holder(self, name: str) -> Holder | None:
         """Returns the current holder, or the first of several. It may have changed by the time you use the result."""
@@ -182,6 +191,23 @@ class AsyncClient(BaseClient[AsyncLock]):
 
     _lock_type = AsyncLock
 
+    def lock_all(
+        self,
+        names: Iterable[str],
+        *,
+        timeout: Seconds | None = None,
+        shared: bool | Iterable[str] = False,
+        metadata: str = "",
+        lock_delay: Seconds | None = None,
+        hold_max: Seconds | None = None,
+    ) -> AsyncLockSet:
+        """Works like `Client.lock_all`, for `async with`."""
+        return AsyncLockSet(self._sessions, {"locks": parts_of(names, shared)} | _options(metadata, lock_delay, hold_max), timeout)
+
+    def observe(self, name: str) -> AsyncObserver:
+        """Works like `Client.observe`, for `async for`. Canceling the task also stops it."""
+        return AsyncObserver(self._observers, name)
+
     async def holder(self, name: str) -> Holder | None:
         """Works like `Client.holder`."""
         return await _call_async(self._holder(name))
@@ -228,6 +254,18 @@ class AsyncClient(BaseClient[AsyncLock]):
     ) -> None:
         """Works like `Client.own_shards`, with a task for each shard. A loss cancels the task. To leave, cancel this call."""
         await run_in_tasks(self._member(group, count, lock_delay, handover_timeout), work)
+
+
+def _options(metadata: str, lock_delay: Seconds | None, hold_max: Seconds | None) -> Document:
+    """Returns the fields that an acquire request has for all its locks."""
+    options: Document = {"metadata": metadata}
+    if lock_delay is not None:
+        options["lock_delay_ms"] = round(seconds(lock_delay) * 1000)
+    if hold_max is not None:
+        if not HOLD_MAX_SECONDS_MIN <= seconds(hold_max) <= HOLD_MAX_SECONDS_MAX:
+            raise PalisadeError("BAD_ARGUMENT", f"hold_max must be between 1 s and 30 days, but is {seconds(hold_max)} s")
+        options["hold_max_ms"] = round(seconds(hold_max) * 1000)
+    return options
 
 
 def _call(work: Coroutine[Any, Any, T]) -> T:

@@ -79,7 +79,7 @@ class Engine:
         self.dropped: deque[Watch] = deque()
         self._unfinished: set[asyncio.Task[Any]] = set()
         self._submitted: set[asyncio.Task[Any]] = set()
-        self._inbox: deque[Callable[[], None]] = deque()
+        self._inbox: deque[Callable[[], object]] = deque()
         self._is_woken = self._is_stopping = False
         self._stopped: Outcome[None] = Outcome()
         self._thread_id = 0
@@ -94,7 +94,7 @@ class Engine:
         """Returns whether this engine was inherited through a fork. A fork in C runs no hooks, so this compares process IDs."""
         return self._pid != os.getpid()
 
-    def call(self, work: Callable[[], None]) -> None:
+    def call(self, work: Callable[[], object]) -> None:
         """Runs `work` in the loop. Calls from many threads share one wakeup, which is a system call."""
         try:
             self._inbox.append(work)
@@ -129,9 +129,9 @@ class Engine:
         if not outcome.is_done:
             self.call(lambda: self.awaited.discard(outcome))
 
-    def start(self, work: Coroutine[Any, Any, None]) -> None:
+    def start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Runs `work` in the background. Call this inside the loop."""
-        self._keep(work, self._submitted)
+        return self._keep(work, self._submitted)
 
     def finish_before_exit(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Runs `work` in the background. An exiting process waits up to EXIT_SECONDS for it. Call this inside the loop."""

@@ -35,7 +35,7 @@ class EnvironmentHeld(Held):
         self.shared = claims.get("mode", "x") != "x"
         self.client = claims.get("client", "")
         self._file = file
-        self._state = HoldState(sequencer)
+        self._state = HoldState(self.name, sequencer)
         self._claims = {}
         self._is_after_release = os.environ.get("PALISADE_PREVIOUS_ENDED") in RELEASES
         self._nodes = Nodes(_context.find(None, None), TTL_SECONDS)
@@ -46,7 +46,7 @@ class EnvironmentHeld(Held):
 
     def _latest_sequencer(self) -> str:
         """After a rotation of the cluster key, the file has the same claims with a new signature. It may be of another lock."""
-        first = self._state.sequencer
+        first = self._state.sequencers[self.name]
         if not self._file or not first:
             return first
         try:

@@ -37,10 +37,15 @@ class Status(enum.Enum):
 
 
 class HoldState:
-    """The part of a `Held` that changes. The application's `Held` shares it with that of the engine."""
+    """The part of a `Held` that changes. The application's `Held` shares it with that of the engine.
 
-    def __init__(self, sequencer: str) -> None:
-        self.sequencer = sequencer
+    All locks of one request share it too, so they are lost and released in one step.
+    """
+
+    def __init__(self, name: str, sequencer: str) -> None:
+        # Names all the locks in messages.
+        self.names = name
+        self.sequencers = {name: sequencer}
         self.mutex = new_mutex()
         self.status = Status.HELD
         # Invariant: this is set exactly if the status is `LOST`.
@@ -78,12 +83,14 @@ class Held:
     shared: bool
     client: str
     """The name under which others see this holder: `client_name` of `connect`, or its default."""
+    # The first lock of a multi-lock request has the other ones here.
+    _others: tuple["Held", ...] = ()
 
     def __init__(self, request: Document, grant: Document, lease: LocalLease, nodes: Nodes | None = None) -> None:
         self.name, self.client, self.shared = request["lock"], request["client"], request["mode"] == "shared"
         self.token, self.slot = grant["token"], grant["slot"]
         self._engine, self._local_lease = engine(), lease
-        self._state = HoldState(grant["sequencer"])
+        self._state = HoldState(self.name, grant["sequencer"])
         self._nodes = nodes
         # Whether the previous holder has released the lock. A claim then waits longer for its commit.
         self._is_after_release = bool(grant.get("after_release"))
@@ -114,10 +121,10 @@ class Held:
 
     @sequencer.setter
     def sequencer(self, sequencer: str) -> None:
-        self._state.sequencer = sequencer
+        self._state.sequencers[self.name] = sequencer
 
     def _latest_sequencer(self) -> str:
-        return self._state.sequencer
+        return self._state.sequencers[self.name]
 
     @staticmethod
     def from_environment(name: str | None = None) -> "Held":
@@ -144,11 +151,11 @@ class Held:
             remaining = self._local_lease.remaining()
             if not remaining:
                 why = self._local_lease.explain_end()
-                self._lose(LockLost("NOT_RENEWED", f"could not renew {self.name} in time{why}", STOP_ADVICE))
+                self._lose(LockLost("NOT_RENEWED", f"could not renew {state.names} in time{why}", STOP_ADVICE))
             elif state.limit:
                 remaining = min(remaining, state.limit.remaining(Moment.now()))
                 if not remaining:
-                    self._lose(hold_max_loss(self.name, state.limit))
+                    self._lose(hold_max_loss(state.names, state.limit))
             return 0.0 if state.loss or state.status.is_released else remaining
 
     def check(self) -> None:
@@ -184,6 +191,14 @@ class Held:
             with self._state.mutex:
                 if self._state.status is old:
                     self._state.status = new
+
+    def _join(self, others: list["Held"], names: str) -> None:
+        """Makes the other locks of this one's request share its state."""
+        self._others = tuple(others)
+        self._state.names = names
+        for other in others:
+            self._state.sequencers |= other._state.sequencers
+            other._state = self._state
 
     def _with_anchor(self, anchor: object) -> Self:
         """Returns a copy for the application."""

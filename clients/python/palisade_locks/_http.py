@@ -183,6 +183,8 @@ def is_result(operation: str, document: Document) -> bool:
     if operation == "check":
         results = document.get("results")
         return isinstance(results, list) and all(isinstance(result, dict) and "state" in result for result in results)
+    if operation == "observe_holders":
+        return isinstance(document.get("changed"), list) and isinstance(document.get("index"), int)
     return "granted" in document or operation not in ("batch", "poll")
 
 

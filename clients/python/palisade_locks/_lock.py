@@ -13,7 +13,7 @@ import threading
 import weakref
 from collections.abc import Awaitable, Callable, Coroutine
 from types import FrameType
-from typing import Any, ParamSpec, TypeVar
+from typing import Any, Generic, ParamSpec, TypeVar
 
 from ._acquisition import Acquisition, Sessions
 from ._blocks import Acquired, Block, Entered, scope_of
@@ -25,12 +25,14 @@ from ._held import Held
 from ._http import Document
 from ._nodes import CALLER_SECONDS
 from ._pending import pending_of
-from ._request import modes_of
+from ._request import describe, modes_of
 from ._rules import Seconds, seconds
 from ._self_wait import guard_against_self_wait, note_hold
 
 P = ParamSpec("P")
 T = TypeVar("T")
+# The value of a block.
+V = TypeVar("V")
 Guard = weakref.ref[object] | None
 
 # If acquiring fails or is interrupted, the caller waits this long for the request that takes it out of the queue. It can't leave
@@ -52,7 +54,7 @@ class BaseLock:
     def _acquired(self) -> Acquired:
         # Most lock objects never need this. `setdefault` makes sure that all threads get the same object.
         known: dict[str, Acquired] = vars(self)
-        return known.get("_by_acquire") or known.setdefault("_by_acquire", Acquired(self._request["lock"]))
+        return known.get("_by_acquire") or known.setdefault("_by_acquire", Acquired(describe(self._request)))
 
     def _prepare(self, owner: object, timeout: float | None, caller: object = None) -> Acquisition:
         for name in modes_of(self._request):
@@ -77,12 +79,15 @@ class BaseLock:
         return Block(owner, acquisition, held)
 
 
-class Lock(BaseLock):
-    """A context manager and decorator. Each use acquires the lock again, with a new token."""
+class Locking(BaseLock, Generic[V]):
+    """Implements `Lock` and `LockSet`."""
 
-    def __enter__(self) -> Held:
+    def _value_of(self, held: Held) -> V:
+        raise NotImplementedError
+
+    def __enter__(self) -> V:
         frame = sys._getframe(1)
-        return self._enter(frame, take_guard(self, frame)).held
+        return self._value_of(self._enter(frame, take_guard(self, frame)).held)
 
     @guarded
     def __exit__(self, kind: type[BaseException] | None, error: object, trace: object) -> None:
@@ -105,9 +110,9 @@ class Lock(BaseLock):
         return True
 
     @property
-    def held(self) -> Held:
+    def held(self) -> V:
         """What `acquire` has got, with its token."""
-        return self._acquired.held(threading.current_thread())
+        return self._value_of(self._acquired.held(threading.current_thread()))
 
     def release(self) -> None:
         """Releases what `acquire` has got, also in another thread. Raises `LockLost` if it was lost."""
@@ -149,7 +154,7 @@ class Lock(BaseLock):
         own = _end(blocks)
         deadline = monotonic() + CALLER_SECONDS
         for block in own:
-            if not block.held._loss:
+            if block.acquisition.awaits_release:
                 block.acquisition.ended.wait(deadline)
         prepare_for_fork()
         return _first_loss(own)
@@ -169,6 +174,13 @@ class Lock(BaseLock):
         return locked
 
 
+class Lock(Locking[Held]):
+    """A context manager and decorator. Each use acquires the lock again, with a new token."""
+
+    def _value_of(self, held: Held) -> Held:
+        return held
+
+
 def _as_coroutine_function(function: T) -> T:
     """Marks a function that returns a coroutine, so that mocks and frameworks treat it like an `async def`."""
     if sys.version_info >= (3, 12):
@@ -177,14 +189,17 @@ def _as_coroutine_function(function: T) -> T:
     return function
 
 
-class AsyncLock(BaseLock):
-    """Like `Lock`, for asyncio. If the lock is lost, the block is canceled, and the statement raises `LockLost`."""
+class AsyncLocking(BaseLock, Generic[V]):
+    """Implements `AsyncLock` and `AsyncLockSet`."""
 
-    async def __aenter__(self) -> Held:
+    def _value_of(self, held: Held) -> V:
+        raise NotImplementedError
+
+    async def __aenter__(self) -> V:
         frame = sys._getframe(1)
         block = await self._enter(frame, take_guard(self, frame))
         self._cancel_on_loss(block)
-        return block.held
+        return self._value_of(block.held)
 
     @guarded
     async def __aexit__(self, kind: type[BaseException] | None, error: object, trace: object) -> None:
@@ -204,9 +219,9 @@ class AsyncLock(BaseLock):
         return self._release(running_task())
 
     @property
-    def held(self) -> Held:
+    def held(self) -> V:
         """What `acquire` has got, with its token."""
-        return self._acquired.held(running_task())
+        return self._value_of(self._acquired.held(running_task()))
 
     async def _acquire(self, caller: object, blocking: bool, blocking_timeout: Seconds | None) -> bool:
         owner = _current_task()
@@ -302,6 +317,13 @@ class AsyncLock(BaseLock):
         return locked
 
 
+class AsyncLock(AsyncLocking[Held]):
+    """Like `Lock`, for asyncio. If the lock is lost, the block is canceled, and the statement raises `LockLost`."""
+
+    def _value_of(self, held: Held) -> Held:
+        return held
+
+
 def _end(blocks: list[Block]) -> list[Block]:
     """Starts the release of these blocks, and returns those that belong to this process."""
     for block in blocks:
@@ -316,7 +338,7 @@ def _end(blocks: list[Block]) -> list[Block]:
 async def _released(blocks: list[Block]) -> LockLost | None:
     deadline = monotonic() + CALLER_SECONDS
     for block in blocks:
-        if not block.held._loss:
+        if block.acquisition.awaits_release:
             await block.acquisition.ended.wait_async(deadline)
     prepare_for_fork()
     return _first_loss(blocks)

@@ -20,11 +20,12 @@ from dataclasses import dataclass, field
 from ._clock import monotonic
 from ._context import Context
 from ._engine import add_user, engine
-from ._errors import LockLost, LockTimeout, PalisadeError
+from ._errors import PalisadeError
 from ._http import Connection, Document
 from ._log import log
 from ._members import Members
-from ._rules import Action, Moment, classify, hedge_delay, poll_hedge_delay
+from ._response import Response
+from ._rules import Moment, hedge_delay, poll_hedge_delay
 
 # A copy fails if it has no response this long after its hedge delay. This is also the timeout of a handshake, and of a whole call
 # that doesn't wait in a queue.
@@ -49,28 +50,6 @@ BALANCER_COPIES_MAX = 5
 ELECTION_SECONDS = 10
 # Replaces that time if a new connection to the same endpoint may reach another node.
 BALANCER_SECONDS = 1
-
-
-@dataclass
-class Response:
-    """`sent` is when the copy that was answered was sent. The local lease counts from that moment."""
-
-    sent: Moment
-    status: int
-    document: Document
-    # 0 unless a node has accepted the request as meant for its cluster.
-    token_base: int = 0
-
-    @property
-    def action(self) -> Action:
-        return classify(self.status, self.document.get("title"))
-
-    def error(self) -> PalisadeError:
-        kind = {"timeout": LockTimeout, "lost": LockLost}.get(self.action, PalisadeError)
-        name, detail, advice = (self.document.get(name) or "" for name in ("title", "detail", "advice"))
-        if name == "UNKNOWN_CALL":
-            advice = "This client needs newer nodes, so upgrade the nodes first."
-        return kind(name, detail, advice)
 
 
 @dataclass
@@ -181,13 +160,18 @@ class Call:
         # The last error of each endpoint since the last final response.
         self._errors: dict[str, PalisadeError] = {}
         self._copies: dict[asyncio.Task[Response | None], Copy] = {}
-        self._waiter = waiter
+        self._waiter, self._waits = waiter, is_poll
         self.is_urgent = False
         self._began = self._quiet_since = monotonic()
         self._failing_since: float | None = None
         self._is_last_error_denial = False
         # The number of copies that may have taken effect. Those refused for a bad credential or missing TLS don't count.
         self._sent_copies = 0
+
+    def expect_prompt_response(self) -> None:
+        """Hedges a poll like an ordinary call, because the node has no reason to keep it open."""
+        self._waits = False
+        self._hedge_delay = hedge_delay(self._nodes.ttl)
 
     async def send(self, deadline: float = math.inf) -> Response:
         """Returns the first final response. Raises an error if no node accepts the client, or soon after the deadline."""
@@ -263,7 +247,7 @@ class Call:
 
     def _is_silent(self) -> bool:
         """Returns whether a response has been due for OUTAGE_SECONDS, and no other call has had one either."""
-        due = max(self._quiet_since, self._nodes.answered_at) + (self._hedge_delay if self._is_poll else 0)
+        due = max(self._quiet_since, self._nodes.answered_at) + (self._hedge_delay if self._waits else 0)
         return monotonic() - due >= OUTAGE_SECONDS
 
     def _warn(self) -> None:
@@ -302,7 +286,7 @@ class Call:
             if left <= 0 or not self._copies:
                 return None
             # A poll gets no response while it waits. After 1 s without an error, assume that its node works again.
-            if self._is_poll and newest.is_sent and monotonic() - newest.began >= 1:
+            if self._waits and newest.is_sent and monotonic() - newest.began >= 1:
                 self._errors.pop(newest.endpoint, None)
             done, _ = await asyncio.wait(self._copies, timeout=min(left, 1), return_when=asyncio.FIRST_COMPLETED)
             ended = [(self._copies.pop(task), task.result()) for task in done]
@@ -350,7 +334,7 @@ class Call:
     def _note_error(self, copy: Copy, error: PalisadeError) -> None:
         self._errors[copy.endpoint] = error
         self._is_last_error_denial = error.name in ("UNAUTHENTICATED", "TLS_FAILED")
-        if self._is_poll and copy.is_sent and monotonic() - copy.began >= ACCEPTED_SECONDS:
+        if self._waits and copy.is_sent and monotonic() - copy.began >= ACCEPTED_SECONDS:
             self._failing_since = None
             # The node has stopped. One that answers with an error may have had no leader all along.
             if error.name == "UNAVAILABLE":

@@ -15,8 +15,9 @@ from ._errors import LockLost, PalisadeError
 from ._held import STOP_ADVICE
 from ._http import Document
 from ._log import log
-from ._nodes import RESPONSE_SECONDS, Call, Response
+from ._nodes import RESPONSE_SECONDS, Call
 from ._request import Owner, Request
+from ._response import Response
 
 # These keep a batch within the limits of a node.
 REQUESTS_MAX = 768
@@ -123,15 +124,16 @@ class Outbox:
         return Batch(releases, starts, acquires)
 
     def _take_active(self, queue: deque[Request], count: int) -> list[Request]:
-        taken: list[Request] = []
+        # A multi-lock request can be in the queue several times, once for each poll that has asked for a repeat.
+        taken: dict[int, Request] = {}
         size = 0
         while queue and len(taken) < count and size < BATCH_BYTES_MAX:
             request = queue.popleft()
             if request.number in self._session.requests:
                 request.was_sent = True
                 size += len(request.json)
-                taken.append(request)
-        return taken
+                taken[request.number] = request
+        return list(taken.values())
 
     def _closes(self) -> bool:
         """Stops an unused session, and returns whether the batch that was just taken closes it."""
@@ -147,7 +149,7 @@ class Outbox:
         fields: Document = {
             "key": session.key,
             "close": closes,
-            "release": [{"number": each.number, "token": each.held.token if each.held else 0} for each in batch.releases],
+            "release": [{"number": each.number, "token": each.release_token} for each in batch.releases],
             "first_incomplete": self._first_incomplete(batch),
         }
         if batch.starts:
@@ -226,7 +228,7 @@ class Outbox:
             return False
         if decide(kind, failure.result) != "repeat":
             # After `LockLost`, the acquisition restarts.
-            self._session.fail(request, failure.error)
+            self._session.refuse(request, failure.error)
             return False
         if failure.result.scope == "request":
             self._session.lease.failure = failure.error

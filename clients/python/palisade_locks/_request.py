@@ -1,7 +1,7 @@
 """Defines the state of one acquire request in a session, and what the parts of a session need from it."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -11,13 +11,24 @@ from ._errors import LockLost, LockTimeout, PalisadeError
 from ._held import Held
 from ._http import Document
 from ._local_lease import LocalLease
-from ._nodes import Nodes, Response
+from ._nodes import Nodes
+from ._response import Response
 from ._rules import HOLD_MAX_DRIFT, Lease, Moment
+
+
+def parts_in(options: Document) -> list[Document]:
+    """Returns the `lock` and `mode` of each lock of an acquire request."""
+    return options.get("locks") or [options]
 
 
 def modes_of(options: Document) -> dict[str, str]:
     """Returns the mode of each lock of an acquire request, by name."""
-    return {options["lock"]: options["mode"]}
+    return {part["lock"]: part["mode"] for part in parts_in(options)}
+
+
+def describe(options: Document) -> str:
+    """Names the locks of an acquire request in a message."""
+    return ", ".join(map(str, modes_of(options)))
 
 
 @dataclass(eq=False, slots=True)
@@ -37,8 +48,12 @@ class Request:
     was_sent: bool = False
     # A log entry at which the request waited or held. It is 0 until the cluster has responded.
     index: int = 0
-    grant: Document | None = None
+    # One for each lock, or none.
+    grants: Sequence[Document] = ()
+    # The first lock. It shares its state with the others.
     held: Held | None = None
+    # An admin has broken one of its locks. The session keeps the others until the caller's work has stopped.
+    is_partly_broken: bool = False
     # With `hold_max`: the time for which the lock may be held, and the timer that ends it.
     limit: Lease | None = None
     limit_timer: asyncio.TimerHandle | None = None
@@ -52,7 +67,16 @@ class Request:
 
     @property
     def name(self) -> str:
-        return str(self.options["lock"])
+        return describe(self.options)
+
+    @property
+    def size(self) -> int:
+        return len(parts_in(self.options))
+
+    @property
+    def release_token(self) -> int:
+        """Returns the common token of the locks. With 0, a release ends the request in whatever state it is."""
+        return self.held.token if self.held and all(grant["token"] == self.held.token for grant in self.grants) else 0
 
     @property
     def waiter(self) -> str:
@@ -61,15 +85,14 @@ class Request:
 
     @property
     def kind(self) -> Kind:
-        if not self.waits:
+        if not self.waits and not self.grants:
             return "try"
         return "patient" if self.is_patient else "wait"
 
     def start(self) -> Document:
         """Returns the item that starts the nodes' timer for `hold_max`. The client's limit counts from the first such item."""
-        assert self.grant
         self.limit = self.limit or Lease(Moment.now(), self.options["hold_max_ms"] / 1000 * (1 - HOLD_MAX_DRIFT))
-        return {"number": self.number, "token": self.grant["token"]}
+        return {"number": self.number, "token": self.grants[0]["token"]}
 
     def finish(self, loss: LockLost | None = None) -> None:
         """Reports the result of the release, unless there is one already."""
@@ -109,5 +132,6 @@ class Owner(Protocol):
     def check(self) -> float: ...
     def abandon(self, reason: LockLost) -> None: ...
     def fail(self, request: Request, error: PalisadeError) -> None: ...
+    def refuse(self, request: Request, error: PalisadeError) -> None: ...
     def apply(self, response: Response) -> None: ...
     def confirm_starts(self, requests: list[Request]) -> None: ...

@@ -4,6 +4,7 @@ _outbox.py sends the session's requests, and _poller.py renews its lease and wai
 """
 
 import secrets
+from collections.abc import Sequence
 
 from ._clock import monotonic
 from ._engine import engine
@@ -11,10 +12,11 @@ from ._errors import LockLost, LockTimeout, PalisadeError
 from ._held import STOP_ADVICE, Held, hold_max_loss
 from ._http import Document
 from ._local_lease import TICK_SECONDS, LocalLease
-from ._nodes import Nodes, Response
+from ._nodes import Nodes
 from ._outbox import Outbox
 from ._poller import Poller
-from ._request import Request
+from ._request import Request, parts_in
+from ._response import Response
 from ._rules import Lease, Moment, renewal_due
 from ._threads import will_fork_in_c
 
@@ -90,6 +92,13 @@ class Session:
             self.release(request)
             request.decide(request, error)
 
+    def refuse(self, request: Request, error: PalisadeError) -> None:
+        """Applies the final error of an acquire request, which may be the repeat of a multi-lock request that is held."""
+        self.fail(request, error)
+        if request.held and isinstance(error, LockLost) and self.is_active(request) and request.held.remaining:
+            request.is_partly_broken = True
+            request.held._lose(request.loss(LockLost(*BROKEN) if error.name == BROKEN[0] else error))
+
     def release(self, request: Request) -> None:
         """Releases the lock of a request, or cancels it."""
         if not request.is_released:
@@ -128,16 +137,15 @@ class Session:
             self._active, self._active_at = set(document["active"]["numbers"]), document["index"]
             for gone in [request for request in self.requests.values() if self._is_gone(request)]:
                 self._lose(gone, LockLost(*BROKEN))
-        after_release = set(document.get("after_release", ()))
-        for grant in document.get("granted", ()):
-            grant["after_release"] = grant["number"] in after_release
-        for state in (*document.get("granted", ()), *document.get("queued", ())):
-            if (request := self.requests.get(state["number"])) and not request.grant:
-                self._update(request, state)
-            elif request and "token" in state:
-                self._replace_grant(request, state)
+            self._look_for_broken_locks()
+        for number, grants in _grants_by_number(document).items():
+            if request := self.requests.get(number):
+                self._take_grants(request, grants)
+        for state in document.get("queued", ()):
+            if (request := self.requests.get(state["number"])) and not request.grants:
+                self._update(request, state["index"], ())
         for number in document.get("also_granted", ()):
-            if (request := self.requests.get(number)) and not request.grant:
+            if (request := self.requests.get(number)) and (not request.grants or request.size > 1):
                 self._outbox.acquire(request)
         if document.get("safe_ms"):
             self.lease.extend(Lease(response.sent, document["safe_ms"] / 1000), has_locks=self._holds > 0)
@@ -149,12 +157,27 @@ class Session:
         self._delayed += requests
         self._deliver()
 
-    def _update(self, request: Request, state: Document) -> None:
-        request.index, request.is_patient = state["index"], True
+    def _look_for_broken_locks(self) -> None:
+        """Repeats the multi-lock requests, which stay active when one of their locks is broken. A grant may be on its way."""
+        for request in self.requests.values():
+            if request.size > 1 and request.was_sent and not request.is_partly_broken:
+                self._outbox.acquire(request)
+
+    def _take_grants(self, request: Request, grants: list[Document]) -> None:
+        if len(grants) < request.size:
+            # A poll reports only one lock of a request.
+            self._outbox.acquire(request)
+        elif request.grants:
+            self._replace_grants(request, grants[: request.size])
+        else:
+            self._update(request, grants[0]["index"], grants[: request.size])
+
+    def _update(self, request: Request, index: int, grants: Sequence[Document]) -> None:
+        request.index, request.is_patient = index, True
         if self._is_gone(request):
             self._lose(request, LockLost(*BROKEN))
-        elif "token" in state:
-            request.grant = state
+        elif grants:
+            request.grants = grants
             self.waiters.discard(request)
             if "hold_max_ms" in request.options:
                 self._outbox.start(request)
@@ -166,11 +189,12 @@ class Session:
             self.waiters.add(request)
             self._poller.await_grants()
 
-    def _replace_grant(self, request: Request, grant: Document) -> None:
+    def _replace_grants(self, request: Request, grants: list[Document]) -> None:
         """During a rotation of the cluster key, the nodes repeat each grant with a new sequencer."""
-        request.grant = grant
+        request.grants = grants
         if request.held:
-            request.held.sequencer = grant["sequencer"]
+            for held, grant in zip((request.held, *request.held._others), grants, strict=True):
+                held.sequencer = grant["sequencer"]
 
     def _deliver(self) -> None:
         """Gives the granted locks to their callers. A grant can arrive late, for example after this process was frozen.
@@ -184,8 +208,12 @@ class Session:
                     self._hand_out(request)
 
     def _hand_out(self, request: Request) -> None:
-        assert request.grant
-        held = self._held_type({**request.options, "client": self.client_name}, request.grant, self.lease, self.nodes)
+        held, *others = [
+            self._held_type({**part, "client": self.client_name}, grant, self.lease, self.nodes)
+            for part, grant in zip(parts_in(request.options), request.grants, strict=True)
+        ]
+        if others:
+            held._join(others, request.name)
         if request.limit:
             left = request.limit.remaining(Moment.now())
             if not left:
@@ -245,3 +273,12 @@ class Session:
             self.stop()
         else:
             self._outbox.flush()
+
+
+def _grants_by_number(document: Document) -> dict[int, list[Document]]:
+    after_release = set(document.get("after_release", ()))
+    grants: dict[int, list[Document]] = {}
+    for grant in document.get("granted", ()):
+        grant["after_release"] = grant["number"] in after_release
+        grants.setdefault(grant["number"], []).append(grant)
+    return grants

@@ -49,7 +49,7 @@ class ParentHeld(Held):
         self.slot = facts.slot
         self.shared = facts.shared
         self.client = facts.client
-        self._state = HoldState(facts.sequencer)
+        self._state = HoldState(facts.name, facts.sequencer)
         self._claims = {NOTE: facts.receipt}
         self._is_after_release = facts.is_after_release
         self._nodes = Nodes(facts.context, TTL_SECONDS) if facts.context else None

@@ -58,6 +58,10 @@ CALLS = {
         palisade_locks._engine.engine().call(lambda: detector._leave(is_abandoned=True))
         client.check("x", name)
     """,
+    "observer that is kept": """
+        observer = palisade_locks.connect().observe(name)
+        next(observer)
+    """,
     "shards": """
         async def main():
             owned = asyncio.Event()

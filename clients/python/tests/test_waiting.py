@@ -66,6 +66,15 @@ def test_queued_waiter_warns_only_of_an_outage(caplog, name):
         assert waiter.result(HANG_SECONDS)
 
 
+def test_observer_warns_of_an_outage_at_its_start(caplog, name):
+    with Cluster(size=1) as own, ThreadPoolExecutor(1) as thread:
+        with contextlib.closing(connect(context=own.context).observe(name)) as observer:
+            with own.frozen(0):
+                first = thread.submit(next, observer)
+                wait_until(lambda: warnings_about(caplog, f"the observer of {name} {OUTAGE}"), "the warning", 9)
+            assert first.result(HANG_SECONDS) is None
+
+
 def test_nested_reader_behind_a_writer_is_warned_once(cluster, client, name, caplog):
     with ThreadPoolExecutor(1) as thread, client.lock(name, shared=True):
         assert hold(client, name, shared=True)

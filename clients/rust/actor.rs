@@ -1,6 +1,8 @@
 //! Lets the conformance suite control the Rust client. This program reads calls as JSON lines from stdin, runs each in
 //! its own task, and prints the answers. `docs/internals/conformance.md` describes them.
 
+mod lock_sets;
+
 use std::collections::HashMap;
 use std::fmt::Display;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,6 +18,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, oneshot};
 
+use crate::lock_sets::{LockSets, Requested};
+
 /// One line of the input. Each kind of call uses only some of the fields.
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -26,6 +30,8 @@ struct Call {
     context: String,
     ttl_ms: u64,
     name: String,
+    /// For `lock_all`.
+    locks: Vec<Requested>,
     timeout_ms: Option<u64>,
     capacity: Option<u32>,
     shared: bool,
@@ -56,6 +62,7 @@ struct Actor {
     client: OnceLock<Client>,
     /// The held locks, by the ID of their `lock` call.
     guards: Mutex<HashMap<u64, LockGuard>>,
+    sets: LockSets,
     /// The running jobs, by the ID of their `once` call.
     jobs: Mutex<HashMap<u64, mpsc::Sender<ToJob>>>,
 }
@@ -68,6 +75,9 @@ impl Actor {
         match call.r#do.as_str() {
             "connect" => self.connect(&call),
             "lock" => self.lock(&call).await,
+            "lock_all" => self.sets.acquire(self.client(), &call).await,
+            "check" if self.sets.has(call.lock) => self.sets.check(&call),
+            "unlock" if self.sets.has(call.lock) => self.sets.unlock(&call).await,
             "once" => self.once(call).await,
             "check" | "finish" if self.jobs.lock().contains_key(&call.lock) => self.ask_job(call).await,
             "check" => self.check(&call),
@@ -101,19 +111,13 @@ impl Actor {
 
     fn request(&self, call: &Call) -> AcquireBuilder {
         let mut request = self.client().lock(&call.name).capacity(call.capacity.unwrap_or(1));
-        if let Some(timeout) = call.timeout_ms {
-            request = request.timeout(Duration::from_millis(timeout));
-        }
         if let Some(delay) = call.lock_delay_ms {
             request = request.lock_delay(Duration::from_millis(delay));
-        }
-        if let Some(limit) = call.hold_max_ms {
-            request = request.hold_max(Duration::from_millis(limit.try_into().unwrap_or(0)));
         }
         if call.shared {
             request = request.shared();
         }
-        request.metadata(&call.metadata)
+        with_options(request, call)
     }
 
     async fn lock(&self, call: &Call) -> Answer {
@@ -156,11 +160,7 @@ impl Actor {
     async fn unlock(&self, call: &Call) -> Answer {
         // A release consumes the guard, so a Rust program can't release it twice.
         let Some(guard) = self.guards.lock().remove(&call.lock) else { return Ok(json!({ "ok": true })) };
-        guard.release().await.map_err(|error| match &error {
-            ReleaseError::NotHeld { .. } | ReleaseError::SessionLost(_) => failure("lost", error),
-            ReleaseError::Refused { name, .. } => failure(name, &error),
-            ReleaseError::Unavailable | ReleaseError::ClientClosed => failure("UNAVAILABLE", error),
-        })?;
+        guard.release().await.map_err(not_released)?;
         Ok(json!({ "ok": true }))
     }
 
@@ -208,6 +208,17 @@ impl Actor {
             leader.map(|it| json!({ "token": it.token.get(), "client": it.client, "metadata": it.value }));
         Ok(json!({ "ok": true, "holder": holder }))
     }
+}
+
+/// Adds the options that apply to a whole request.
+fn with_options<G>(mut request: AcquireBuilder<G>, call: &Call) -> AcquireBuilder<G> {
+    if let Some(timeout) = call.timeout_ms {
+        request = request.timeout(Duration::from_millis(timeout));
+    }
+    if let Some(limit) = call.hold_max_ms {
+        request = request.hold_max(Duration::from_millis(limit.try_into().unwrap_or(0)));
+    }
+    request.metadata(&call.metadata)
 }
 
 /// Cancels a call of `once` if the task that waits for its start is aborted.
@@ -284,6 +295,14 @@ fn failure(name: &str, message: impl Display) -> Value {
 
 fn not_acquired(error: AcquireError) -> Value {
     failure(if error.is_timeout() { "timeout" } else { error.name() }, &error)
+}
+
+fn not_released(error: ReleaseError) -> Value {
+    match &error {
+        ReleaseError::NotHeld { .. } | ReleaseError::SessionLost(_) => failure("lost", error),
+        ReleaseError::Refused { name, .. } => failure(name, &error),
+        ReleaseError::Unavailable | ReleaseError::ClientClosed => failure("UNAVAILABLE", error),
+    }
 }
 
 fn call_failed(error: CallError) -> Value {

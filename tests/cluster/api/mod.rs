@@ -7,5 +7,7 @@ mod health;
 mod http;
 mod http_copies;
 mod late_body;
+mod lock_sets;
 mod metrics;
+mod observers;
 mod releases;

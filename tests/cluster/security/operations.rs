@@ -161,6 +161,9 @@ async fn check_node_operations(matrix: &mut Matrix) {
     let opening = json!({ "key": new_key(), "ttl_ms": 2_000_000_000 });
     matrix.check::<v1::BatchRequest>("Batch", None, "acquire foreign", opening).await;
     matrix.check::<v1::PollRequest>("Poll", None, ANY, json!({ "key": new_key() })).await;
+    // The conformance suite tests the right for each lock.
+    let observed = json!({ "locks": [lock] });
+    matrix.check::<v1::ObserveHoldersRequest>("ObserveHolders", None, ANY, observed).await;
     matrix.check::<v1::CheckSequencerRequest>("CheckSequencer", None, ANY, json!({ "token": 1 })).await;
     matrix.check::<v1::GetFloorRequest>("GetFloor", None, "fence", lock.clone()).await;
     matrix.check::<v1::GetKeysRequest>("GetKeys", None, PUBLIC, json!({})).await;

@@ -294,4 +294,11 @@ INCIDENT = [
     read("incidents"),
 ]
 
-STEPS = SETUP + READS + CHANGES + BUCKETS + POSTGRES + JOBS + HANDOVER + REPORT_ONLY + MEASURING + WHOLE_JOBS + INCIDENT
+TRANSFER = "the key of a multi-lock request".ljust(32, ".")
+LOCK_SETS = [
+    post("batch", "transfer", key=TRANSFER, ttl_ms=HOUR, acquire=[{"number": 1, "locks": [{"lock": "to"}, {"lock": "from", "mode": "shared"}]}]),
+    post("observe_holders", locks=[{"lock": "to", "version": ""}], after=0, wait_ms=5000),
+    post("unlock", "the end of the transfer", key=TRANSFER),
+]
+
+STEPS = SETUP + READS + CHANGES + BUCKETS + POSTGRES + JOBS + HANDOVER + REPORT_ONLY + MEASURING + WHOLE_JOBS + INCIDENT + LOCK_SETS

@@ -144,7 +144,7 @@ async fn not_found(request: Request) -> Response {
 
 pub(super) fn unknown_call(method: &Method, path: &str) -> v1::Error {
     error::unknown_call(format!(
-        "there is no {method} {path}; see docs/use/http.md for the list of operations"
+        "there is no {method} {path}; see docs/reference/api.md for the list of operations"
     ))
 }
 

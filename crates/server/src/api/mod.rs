@@ -29,6 +29,8 @@ mod openapi_schemas;
 pub(crate) mod operations;
 mod poll;
 pub(crate) mod port;
+#[cfg(test)]
+mod reference;
 mod scrape;
 mod simple;
 mod sse;

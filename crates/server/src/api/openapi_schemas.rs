@@ -10,10 +10,10 @@ use prost_types::{
 use serde_json::{Map, Value, json};
 
 // The numbers of fields in descriptor.proto, by which a file locates its comments.
-const MESSAGES: i32 = 4;
-const SERVICES: i32 = 6;
+pub(super) const MESSAGES: i32 = 4;
+pub(super) const SERVICES: i32 = 6;
 /// The fields of a message, and the methods of a service.
-const MEMBERS: i32 = 2;
+pub(super) const MEMBERS: i32 = 2;
 
 /// In a request, a field can be missing or `null`, and an unknown one is an error. A response has all its fields.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub(super) enum Direction {
 }
 
 pub(super) struct Schemas {
-    files: Vec<FileDescriptorProto>,
+    pub(super) files: Vec<FileDescriptorProto>,
     /// The schemas that were referred to so far, by name.
     pub(super) used: BTreeMap<String, Value>,
 }
@@ -99,7 +99,11 @@ impl Schemas {
             }
             Direction::Response => schema["required"] = properties.keys().cloned().collect(),
         }
-        described(schema, self.find(name).and_then(|(file, at, _)| comment(file, &[MESSAGES, at])))
+        described(schema, self.message_comment(name))
+    }
+
+    pub(super) fn message_comment(&self, name: &str) -> Option<String> {
+        self.find(name).and_then(|(file, at, _)| comment(file, &[MESSAGES, at]))
     }
 
     fn single_value(&mut self, field: &FieldDescriptorProto, direction: Direction) -> Value {
@@ -122,7 +126,7 @@ impl Schemas {
     }
 
     /// Returns `shared` for `MODE_SHARED`. A response has `null` instead of the first value, `unspecified`.
-    fn enum_names(&self, path: &str, direction: Direction) -> Vec<String> {
+    pub(super) fn enum_names(&self, path: &str, direction: Direction) -> Vec<String> {
         let name = last_part(path);
         let parent = path.strip_suffix(name).map(|path| last_part(path.trim_end_matches('.')));
         let candidates: Vec<&EnumDescriptorProto> = match parent.and_then(|parent| self.find(parent)) {
@@ -138,7 +142,7 @@ impl Schemas {
     }
 
     /// Returns the fields of a message with their comments.
-    fn fields(&self, name: &str) -> Vec<(FieldDescriptorProto, Option<String>)> {
+    pub(super) fn fields(&self, name: &str) -> Vec<(FieldDescriptorProto, Option<String>)> {
         let Some((file, at, message)) = self.find(name) else { return Vec::new() };
         let fields = (0..).zip(&message.field);
         fields
@@ -156,17 +160,18 @@ impl Schemas {
 }
 
 /// A message that only HTTP takes has the name of its counterpart in gRPC.
-fn schema_name(message: &str) -> &str {
+pub(super) fn schema_name(message: &str) -> &str {
     message.strip_prefix("Http").or_else(|| message.strip_prefix("Json")).unwrap_or(message)
 }
 
-fn last_part(path: &str) -> &str {
+pub(super) fn last_part(path: &str) -> &str {
     path.rsplit('.').next().unwrap_or(path)
 }
 
-fn comment(file: &FileDescriptorProto, path: &[i32]) -> Option<String> {
+pub(super) fn comment(file: &FileDescriptorProto, path: &[i32]) -> Option<String> {
     let location = file.source_code_info.as_ref()?.location.iter().find(|location| location.path == path)?;
-    Some(location.leading_comments.as_ref()?.split_whitespace().collect::<Vec<_>>().join(" "))
+    let lines = location.leading_comments.as_ref()?.lines().filter(|line| !line.contains("buf:lint"));
+    Some(lines.flat_map(str::split_whitespace).collect::<Vec<_>>().join(" "))
 }
 
 pub(super) fn described(mut object: Value, comment: Option<String>) -> Value {

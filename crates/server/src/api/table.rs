@@ -92,6 +92,21 @@ macro_rules! operations {
             rows
         }
 
+        /// Calls `visit` with the name and the access of each operation that has an HTTP path and needs a credential, and with its
+        /// request if the leader answers it.
+        #[cfg(test)]
+        pub(super) fn visit_rules(mut visit: impl FnMut(&'static str, &Access<'_>, Option<&Op>)) {
+            $($(
+                let (op, _) = (Op::$Op(v1::$Request::default()), stringify!($Response));
+                visit(stringify!($name), &Operation::of(&op).access, Some(&op));
+            )?)*
+            $(
+                #[allow(unused_variables, reason = "not every row looks at its message")]
+                let $node_m = v1::$NodeRequest::default();
+                visit(stringify!($node_name), &$node_access, None);
+            )*
+        }
+
         impl ApiMethod {
             /// Returns the method with this gRPC or HTTP path. Returns `None` for a public method, and for any other route.
             pub(super) fn at(path: &str) -> Option<Self> {

@@ -277,6 +277,17 @@ def commands(results: Results) -> str:
     return f"`palisade lock NAME -- true` takes {milliseconds} ms, and `etcdctl lock` takes {ratio.range(count=False)} times as long.\n"
 
 
+def failovers(results: Results) -> str:
+    """Returns the time until grants resume after the leader fails, compared with etcd's."""
+    measures = ("killed", "stopped")
+    ratios = [results.better(measure, 24, "palisade", "etcd-lock") for measure in measures]
+    if not all(ratio.values for ratio in ratios):
+        return ""
+    killed, frozen = (results.of(measure, 24, "palisade").median_text() for measure in measures)
+    return (f"With 24 tasks, grants resume {killed} s after the leader is killed, and {frozen} s after it freezes. "
+            f"etcd takes {' and '.join(ratio.range(count=False) for ratio in ratios)} times as long, respectively.\n")
+
+
 def crowds(results: Results) -> str:
     """Returns a sentence that says how the time of a failover grows with the clients."""
     few = results.by_round("crowd", 100, "palisade")
@@ -315,35 +326,43 @@ def tables(results, published=False):
     return "\n".join(filter(None, sections))
 
 
+def bold_if_behind(ratio: Rounds) -> str:
+    text = ratio.range(count=False)
+    return f"**{text}**" if ratio.median() < 1 else text
+
+
 def summary(results, picture):
-    """Returns a short table that compares Palisade with its peers, and lists where they are better."""
-    rows, behind = [], defaultdict(list)
+    """Returns a short table that compares Palisade with its peers, and marks where they are better."""
+    rows = []
     for own, measure, tasks, label in HEADLINES:
         if not results.of(measure, tasks, own):
             continue
-        better = {name: results.better(measure, tasks, own, peer) for peer, name in PEERS.items()}
         value = f"{results.of(measure, tasks, own).median_text()} {MEASURES[measure][2]}"
-        rows.append([label, value, *(rounds.range(count=False) for rounds in better.values())])
-        ahead = " and ".join(name for name, rounds in better.items() if rounds.median() < 1)
-        if ahead:
-            behind[ahead].append(label[0].lower() + label[1:])
+        rows.append([label, value, *(bold_if_behind(results.better(measure, tasks, own, peer)) for peer in PEERS)])
     sections = [
         f"These results use Palisade's Rust client. Each ratio is the median of {len(results.rounds)} rounds, with the range in parentheses.\n"
-        "A ratio above 1 always favors Palisade, so for time and memory it divides the other service's result by Palisade's.\n\n"
+        "A ratio above 1 always favors Palisade, so for time and memory it divides the other service's result by Palisade's.\n"
+        "A ratio is in bold if the other service did better.\n\n"
         + markdown(["Metric", "Palisade", *(f"vs. {name}" for name in PEERS.values())], rows),
         picture and f"![{CHART_TITLE}]({picture})\n"]
-    sections += [f"Palisade loses to {ahead} in these rows: {'; '.join(labels)}.\n" for ahead, labels in sorted(behind.items())]
     return "\n".join(filter(None, sections))
 
 
-def overview(results, picture):
+def overview(results):
     """Returns the generated blocks of docs/performance.md by name. They are separate so that each can follow its own heading."""
     return {
         "grants": grants(results),
+        "failover": "\n".join(filter(None, [failovers(results), crowds(results)])),
+        "machine": describe_machine(results),
+    }
+
+
+def details(results, picture):
+    """Returns the generated blocks of benches/RESULTS.md by name."""
+    return {
         "summary": summary(results, picture),
         "clients": "\n".join(filter(None, [clients(results), commands(results)])),
-        "failover": crowds(results),
-        "machine": describe_machine(results),
+        "tables": tables(results, published=True),
     }
 
 
@@ -382,7 +401,7 @@ def plot(results):
 
     svg.append(f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{bottom + 16}" viewBox="0 0 {width} {bottom + 16}" '
                f'role="img" aria-labelledby="title desc">\n<title id="title">{name}</title>\n<desc id="desc">Median ratios of '
-               f"{len(results.rounds)} rounds. docs/performance.md lists the same numbers in a table.</desc>\n<style>{STYLE}</style>\n"
+               f"{len(results.rounds)} rounds. benches/RESULTS.md lists the same numbers in a table.</desc>\n<style>{STYLE}</style>\n"
                f'<rect class="panel" x="0.5" y="0.5" width="{width - 1}" height="{bottom + 15}" rx="8"/>')
     add_text("title", "start", 16, 26, name)
     for at_, (peer, called) in enumerate(PEERS.items()):
@@ -429,14 +448,15 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("results", nargs="+", type=argparse.FileType(encoding="utf8"))
     parser.add_argument("--into", metavar="PAGE", help="write the summary and the tables into this page instead of printing the tables")
-    parser.add_argument("--tables", metavar="PAGE", help="with --into: write the detailed tables into this page")
+    parser.add_argument("--tables", metavar="PAGE", help="with --into: write the comparisons and the detailed tables into this page")
     parser.add_argument("--plot", metavar="FILE", help="write the summary chart to this file")
     options = parser.parse_args()
     results = Results(json.loads(line) for file in options.results for line in file)
     if options.into:
-        picture = options.plot and os.path.relpath(options.plot, os.path.dirname(options.into) or ".")
-        fill(options.into, overview(results, picture))
-        fill(options.tables or options.into, {"tables": tables(results, published=True)})
+        details_page = options.tables or options.into
+        picture = options.plot and os.path.relpath(options.plot, os.path.dirname(details_page) or ".")
+        fill(options.into, overview(results))
+        fill(details_page, details(results, picture))
     else:
         print(tables(results), end="")
     if options.plot:

@@ -51,8 +51,7 @@ class Report(unittest.TestCase):
         rates = {"palisade": 100, "etcd-lock": 10, "redis-always": 101, "floor": 200}
         results = report.Results([line(*pair) for pair in rates.items()])
         text = report.summary(results, "peers.svg")
-        self.assertIn("Palisade loses to Redis in these rows: cycles, 64 tasks.\n", text)
-        self.assertIn("| 100 /s | 10 (10–10) | – | 0.99 (0.99–0.99) |\n", text)
+        self.assertIn("| 100 /s | 10 (10–10) | – | **0.99 (0.99–0.99)** |\n", text)
         # The scale goes from about 0.1 to about 10, so etcd's bar starts in the middle (at 1) and ends at 10.
         self.assertIn('<rect class="etcd-lock" x="550.0" y="84" width="241.8" height="10"/>', report.plot(results))
 
@@ -71,7 +70,7 @@ class Report(unittest.TestCase):
     def test_one_client_per_task_is_beside_the_shared_client(self):
         shared = [line("go", 90), line("go-etcd", 30)]
         separate = [line("go", 40, workload="w1-fleet"), line("go-etcd", 20, workload="w1-fleet")]
-        text = report.overview(report.Results(shared + separate), None)["grants"]
+        text = report.overview(report.Results(shared + separate))["grants"]
         self.assertIn("| Go | 64 | 90 (90–90) | 3.0 (3.0–3.0) | 40 (40–40) | 2.0 (2.0–2.0) |", text)
 
     def test_figures_have_two_digits_however_much_the_rounds_differ(self):
@@ -87,18 +86,26 @@ class Report(unittest.TestCase):
 
     def test_a_command_is_shown_as_a_time(self):
         results = report.Results([line("command", 50, tasks=1), line("command-etcd", 25, tasks=1)])
-        text = report.overview(results, None)["clients"]
+        text = report.details(results, None)["clients"]
         self.assertIn("takes 20 ms, and `etcdctl lock` takes 2.0 (2.0–2.0) times as long", text)
 
     def test_failovers_of_two_sizes_are_compared(self):
         times = {100: 0.2, 1000: 0.5}
         results = report.Results([line("palisade", 0, workload="w6", tasks=size, first_grant_s=times[size]) for size in times])
-        self.assertIn("takes 0.50 s, or 2.5 (2.5–2.5) times", report.overview(results, None)["failover"])
+        self.assertIn("takes 0.50 s, or 2.5 (2.5–2.5) times", report.overview(results)["failover"])
 
-    def test_the_published_page_has_each_block(self):
-        text = (pathlib.Path(__file__).resolve().parents[2] / "docs/performance.md").read_text(encoding="utf8")
-        for name in report.overview(report.Results([]), None):
-            self.assertEqual(text.count(f"<!-- compare {name}: begin -->"), 1, name)
+    def test_failover_times_are_compared_with_etcd(self):
+        times = [("palisade", "w4-kill", 0.1), ("palisade", "w4-stop", 0.5), ("etcd-lock", "w4-kill", 2), ("etcd-lock", "w4-stop", 1.5)]
+        results = report.Results([line(name, 0, workload=workload, tasks=24, first_grant_s=time) for name, workload, time in times])
+        text = report.overview(results)["failover"]
+        self.assertIn("0.10 s after the leader is killed, and 0.50 s after it freezes. etcd takes 20 (20–20) and 3.0 (3.0–3.0) times", text)
+
+    def test_the_published_pages_have_each_block(self):
+        results = report.Results([])
+        for page, blocks in [("docs/performance.md", report.overview(results)), ("benches/RESULTS.md", report.details(results, None))]:
+            text = (pathlib.Path(__file__).resolve().parents[2] / page).read_text(encoding="utf8")
+            for name in blocks:
+                self.assertEqual(text.count(f"<!-- compare {name}: begin -->"), 1, name)
 
     def test_blocks_of_a_page_are_replaced(self):
         text = "a\n<!-- compare summary: begin -->\nold\n<!-- compare summary: end -->\nb\n"

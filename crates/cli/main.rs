@@ -175,7 +175,7 @@ enum Command {
     /// Manage locks, sessions, nodes and cluster settings
     #[command(subcommand)]
     Admin(AdminCommand),
-    /// Save settings, principals, checkpoints and history to a file
+    /// Save settings, principals, checkpoints, jobs and history
     Backup(BackupArgs),
     /// Restore a backup into a running cluster
     Restore(RestoreArgs),

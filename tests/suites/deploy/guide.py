@@ -1,19 +1,21 @@
-"""Reads the commands of docs/production.md, and follows its step that starts three nodes."""
+"""Reads the commands of the operator's guides, and follows docs/operate/deploy.md to start three nodes under systemd."""
 
 import re
 
 from support import REPOSITORY
 
-PAGE = (REPOSITORY / "docs/production.md").read_text()
+
+def section(page, heading):
+    return (REPOSITORY / page).read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
 
 
-def blocks(heading, language="sh"):
+def blocks(page, heading, language="sh"):
     """Returns the code blocks of a section. A caller that unpacks them fails when the page gets another one."""
-    section = PAGE.split(f"\n## {heading}\n")[1].split("\n## ")[0]
-    return re.findall(rf"```{language}\n(.*?)```", section, re.DOTALL)
+    return re.findall(rf"```{language}\n(.*?)```", section(page, heading), re.DOTALL)
 
 
-CREATE_KEY, START_NODE, CONNECT, PREVENT_BOOTSTRAP = blocks("2. Start three nodes")
+CREATE_KEY = blocks("docs/operate/deploy.md", "Start three nodes")[0]
+START_NODE, CONNECT, PREVENT_BOOTSTRAP = blocks("docs/operate/deploy.md", "Run under systemd")
 
 
 def copy(path, source, targets):

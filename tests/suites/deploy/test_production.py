@@ -1,12 +1,16 @@
-"""Follows docs/production.md word for word, on machines with a real Debian, PostgreSQL, cron and Prometheus."""
+"""Follows the guides from installing to restoring, on machines with a real Debian, PostgreSQL, cron and Prometheus.
+
+The nodes start as docs/operate/deploy.md says (see guide.py), and billing_job.py stands for the reader's own job.
+"""
 
 import json
 import re
 import unittest
 
 import yaml
+from billing_job import CREATE_JOB, FENCE, INSTALL_JOB, RUN_JOB, WRITE_COMMAND
 from debian import debian_image
-from guide import CONNECT, PAGE, PREVENT_BOOTSTRAP, blocks, copy, start_cluster, start_node
+from guide import CONNECT, PREVENT_BOOTSTRAP, blocks, copy, section, start_cluster, start_node
 from machine import Machine
 from support import Sandbox, docker, packages, retry
 
@@ -18,23 +22,16 @@ DATABASE = """
 """
 PSQL = "psql -h db.example.com -U postgres -At shop"
 PROMETHEUS = "/etc/prometheus/prometheus.yml"
-BUILD, INSTALL = blocks("1. Install")
-(CREATE_JOB,) = blocks("3. Create a job")
-(FENCE,) = blocks("4. Fence it")
-WRITE_COMMAND, INSTALL_JOB, FIRST_RUN = blocks("5. Schedule it")
-INSTALL_PROMETHEUS, START_PROMETHEUS = blocks("6. Monitor it")
-(BACK_UP,) = blocks("7. Back up")
-LOSE_DATA, START_EMPTY, RESTORE, PREVENT_BOOTSTRAP_AGAIN = blocks("8. Restore")
-PRACTICE_START, PRACTICE_LOSS = blocks("Practice on one machine")
-SAVED_FILES = re.findall("`(/.*?)`", re.search(r"\nAdd (`.*?) save on another machine", PAGE, re.DOTALL)[1])
-(RESTART_ALERTMANAGER,) = re.findall("`(service prometheus-alertmanager .*?)`", PAGE.split("\nAfter a real loss")[1])
-
-
-class MachineWithoutSystemd(Machine):
-    def __init__(self, sandbox):
-        options = ["--init", f"--volume={packages()}:/files:ro", "--workdir=/root"]
-        self.container = sandbox.start("n1", *options, debian_image(), "sleep", "1d")
-        self.shell("cp /files/* .")
+(BUILD,) = blocks("docs/install.md", "Build the packages")
+(INSTALL_PACKAGE,) = blocks("docs/install.md", "Debian package")
+INSTALL = f"apt-get install -y cron postgresql-client\n{INSTALL_PACKAGE}service cron start\n"
+MONITORING = ("docs/operate/monitoring.md", "Set up Prometheus")
+INSTALL_PROMETHEUS, START_PROMETHEUS = blocks(*MONITORING)
+RESTART_ALERTMANAGER, TEST_ALERT = re.search("`(service prometheus-alertmanager .*?)`.*`(amtool .*?)`", section(*MONITORING)).groups()
+BACKUPS = ("docs/operate/backup.md", "Back up every day")
+(BACK_UP,) = blocks(*BACKUPS)
+SAVED_FILES = [*re.findall("`(/.*?)`", section(*BACKUPS).split("\nAdd ")[1]), "/opt/billing"]
+LOSE_DATA, START_EMPTY, RESTORE = blocks("docs/operate/lost-quorum.md", "Recover under systemd")
 
 
 def run_by_mistake(machine, block):
@@ -56,7 +53,7 @@ def query(machine, expression):
 
 def add_to_prometheus(machine):
     config = yaml.safe_load(machine.shell(f"cat {PROMETHEUS}"))
-    (added,) = blocks("6. Monitor it", "yaml")
+    (added,) = blocks(*MONITORING, "yaml")
     for name, entries in yaml.safe_load(added).items():
         config[name] = (config[name] or []) + entries
     machine.shell(f"cat > {PROMETHEUS}", input=yaml.safe_dump(config))
@@ -88,45 +85,24 @@ class Production(unittest.TestCase):
         self.assert_cron_runs_each_job_once(machines)
         self.assert_failure_raises_an_alert(machines[0])
 
-    def test_one_machine_needs_no_systemd(self):
-        machine = MachineWithoutSystemd(self.sandbox)
-        machine.shell(INSTALL)
-        # The nodes are jobs of the reader's shell, so one shell runs both blocks, and waits in between.
-        pause = "touch started; until [ -e continue ]; do sleep 0.2; done\n"
-        script = PRACTICE_START + pause + PRACTICE_LOSS + "touch restarted; wait"
-        docker("exec", "--detach", machine.container, "bash", "-ec", script)
-        retry(lambda: machine.shell("test -e started"))
-        self.assertIn("Healthy", machine.shell(CONNECT))
-        machine.shell(PREVENT_BOOTSTRAP)
-        self.create_job([machine])
-        self.monitor(machine)
-        machine.shell(BACK_UP + "touch continue")
-        retry(lambda: machine.shell("test -e restarted"))
-        self.restore(machine)
-        # Without systemd, cron runs only if the page has started it.
-        self.assert_cron_runs_the_jobs([machine])
-
     def create_job(self, machines):
         first, *others = machines
         self.assertIn("REJECTED", first.shell(CREATE_JOB + FENCE))
         self.assertEqual(invoices(first), ["1"])
-        run_by_mistake(first, CREATE_JOB)
         first.shell(WRITE_COMMAND)
         copy("billing", first, others)
         for machine in machines:
             machine.shell(INSTALL_JOB)
-        self.assertIn("billing", first.shell(FIRST_RUN))
+        self.assertIn("billing", first.shell(RUN_JOB))
         self.assertEqual(invoices(first), ["1", "2"])
 
     def monitor(self, machine):
         machine.shell(INSTALL_PROMETHEUS, timeout=900)
         run_by_mistake(machine, INSTALL_PROMETHEUS)
         add_to_prometheus(machine)
-        # In a container without systemd, Debian's scripts start their service, but exit with 1. A reader's shell continues too.
-        self.assertEqual(machine.shell(f"set +e\n{START_PROMETHEUS}").count("=> 1 @"), 3)
-        restart, alert = re.search("`(service prometheus-alertmanager .*?)`.*`(amtool .*?)`", PAGE).groups()
-        machine.shell(f"{restart} || true")
-        retry(lambda: machine.shell(alert))
+        self.assertEqual(machine.shell(START_PROMETHEUS).count("=> 1 @"), 3)
+        machine.shell(RESTART_ALERTMANAGER)
+        retry(lambda: machine.shell(TEST_ALERT))
 
     def replace(self, lost):
         """Removes these machines, which begin with n1. Returns new ones that have only what the page says to save."""
@@ -153,7 +129,7 @@ class Production(unittest.TestCase):
                 machine.shell(block)
         self.restore(machines[0])
         for machine in machines:
-            machine.shell(PREVENT_BOOTSTRAP_AGAIN)
+            machine.shell(PREVENT_BOOTSTRAP)
 
     def restore(self, machine):
         machine.shell("mv /var/backups/palisade.jsonl elsewhere")
@@ -161,6 +137,7 @@ class Production(unittest.TestCase):
         machine.shell("test ! -e /var/backups/palisade.jsonl; mv elsewhere /var/backups/palisade.jsonl")
         machine.shell(RESTORE)
         run_by_mistake(machine, RESTORE)
+        machine.shell(RUN_JOB + "sh /etc/palisade/backup.sh")
         self.assertEqual({name for name, job in jobs(machine).items() if job["schedule"]}, {"backup", "billing"})
         self.assertEqual(invoices(machine), ["1", "2"], "the backup has the job's last run")
         refused = machine.shell(". /opt/billing/env; psql -c 'DELETE FROM invoices' 2>&1 || true")

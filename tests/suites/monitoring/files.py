@@ -11,7 +11,6 @@ from cluster import REPOSITORY, wait_until
 
 FOLDER = REPOSITORY / "deploy/monitoring"
 PAGE = REPOSITORY / "docs/operate/monitoring.md"
-GUIDE = REPOSITORY / "docs/production.md"
 RULE_TESTS = Path(__file__).with_name("rules.yml")
 
 
@@ -24,7 +23,7 @@ def alert_names():
 
 
 def code_block(language, containing):
-    blocks = re.findall(rf"```{language}\n(.*?)```", PAGE.read_text() + GUIDE.read_text(), re.DOTALL)
+    blocks = re.findall(rf"```{language}\n(.*?)```", PAGE.read_text(), re.DOTALL)
     return next(block for block in blocks if containing in block)
 
 

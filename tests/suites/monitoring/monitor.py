@@ -19,8 +19,8 @@ import files
 import yaml
 from cluster import free_port, wait_until
 
-# The scrape jobs of Prometheus. "palisade" scrapes the metrics ports. "palisade-production" comes from docs/production.md, and
-# scrapes the client ports with TLS and an access token.
+# The scrape jobs of Prometheus. "palisade" scrapes the metrics ports. "palisade-production" comes from
+# docs/operate/monitoring.md, and scrapes the client ports with TLS and an access token.
 JOBS = {"palisade", "palisade-production"}
 # The longest wait for an alert to arrive or end. It is several times the shortened window of the rules (30 s), so that an
 # alert that a stall of the test machine has caused has time to end.

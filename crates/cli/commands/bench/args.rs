@@ -19,7 +19,7 @@ A task is one concurrent benchmark worker. Unfinished requests count with their 
 the results so far.
 
 Exit codes: 0 all responses were correct, 1 a fencing token didn't increase, two tasks held a lock at the same time, or a \
-current token was reported as stale, 3 a request got no response within --timeout. Code 1 takes precedence.")]
+current sequencer was reported as stale, 3 a request got no response within --timeout. Code 1 takes precedence.")]
 pub(crate) struct BenchArgs {
     /// Workload to measure
     #[arg(value_enum)]
@@ -48,7 +48,7 @@ pub(super) enum Workload {
     Grant,
     /// All tasks queue for one lock
     Contend,
-    /// Each task checks whether its lock's fencing token is current
+    /// Each task verifies its lock's sequencer by RPC
     Check,
 }
 

@@ -1,4 +1,4 @@
-//! Formats a benchmark's results as JSON. docs/operate/benchmark.md describes the fields.
+//! Formats a benchmark's results as JSON. docs/reference/bench.md describes the fields.
 
 use serde_json::{Value, json};
 

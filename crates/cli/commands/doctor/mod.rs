@@ -26,7 +26,7 @@ const LATE_WRITES_WAIT: Duration = Duration::from_secs(2);
 
 pub(crate) const HELP: &str = "\
 Checks members, versions, disks, limits, clocks, keys and your context's endpoints, without changing anything. See \
-docs/operate/doctor.md for an explanation of each problem.
+docs/reference/health.md for an explanation of each problem.
 
 Exit codes: 0 no problems or only warnings, 1 a check failed, 3 no response in time.";
 

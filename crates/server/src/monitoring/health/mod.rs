@@ -2,7 +2,7 @@
 //!
 //! A [`Survey`] is what one node got when it asked all members for their status. `status/` collects it, and everything here
 //! is a pure function of it. `palisade status`, `palisade doctor` and the metric `palisade_problems` all use
-//! [`Survey::problems`]. `docs/operate/doctor.md` has a row for each [`Code`].
+//! [`Survey::problems`]. `docs/reference/health.md` has a row for each [`Code`].
 
 mod addendum;
 mod dns;

@@ -186,7 +186,7 @@ fn upgrade_delay_begins_when_the_last_member_starts() {
 
 #[test]
 fn the_docs_explain_every_problem() {
-    let page = include_str!("../../../../../docs/operate/doctor.md");
+    let page = include_str!("../../../../../docs/reference/health.md");
     for code in Code::NAMES {
         assert!(page.contains(&format!("| `{code}` |")), "{code}");
     }

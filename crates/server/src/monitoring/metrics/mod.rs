@@ -132,13 +132,13 @@ metrics! {
         => slots_in_lock_delay: Gauge;
     "palisade_shards_without_owner", "Shards that no member holds, across all groups"
         => shards_without_owner: Gauge;
-    "palisade_jobs", "Jobs that have run with a key, including those restored from a backup"
+    "palisade_jobs", "Jobs that have run with a job key, including those restored from a backup"
         => jobs: Gauge;
     "palisade_jobs_failed", "Jobs whose last run failed, lost its lock, or was cut short"
         => jobs_failed: Gauge;
     "palisade_jobs_late", "Scheduled jobs whose next run hasn't started within the grace period, according to this node's clock"
         => jobs_late: Gauge;
-    "palisade_job_runs_repeated_total", "Runs for a key whose previous run had lost its lock or failed, counted by the leader when they end"
+    "palisade_job_runs_repeated_total", "Runs for a job key whose previous run had lost its lock or failed, counted by the leader when they end"
         => runs_repeated: Counters = Labeled::new("previous", ["lost", "failed"]);
     "palisade_checkpoint_bytes", "Total size of all checkpoints; new ones are rejected at checkpoint_bytes_max"
         => checkpoint_bytes: Gauge;

@@ -1,7 +1,12 @@
 # shellcheck shell=bash
-# Prepares the test of docs/quickstart.md, whose first command is `palisade dev`. All later commands must be the binary itself,
-# because the page kills them by their process IDs.
+# Prepares the test of docs/quickstart.md, whose first command is `palisade dev`.
 palisade() {
-    unset -f palisade
-    start_dev_cluster "${@:2}"
+    # The page kills its background commands by their process IDs, so each must be the binary itself.
+    [[ $BASHPID == "$$" ]] || exec "$(type -P palisade)" "$@"
+    case $1 in
+        dev) start_dev_cluster "${@:2}" ;;
+        # Unlike a reader, the test could reach the next commands before Bob's job has saved its sequencer.
+        watch) command palisade "$@" && wait_until test -s bob.jwt ;;
+        *) command palisade "$@" ;;
+    esac
 }

@@ -1,7 +1,7 @@
 # Starts a cluster with the two problems that the page shows: n2 has a slow disk, and n3 may open only 1,024 files.
 #
 # A flush must take more than two thirds of --election-min to be reported, but less than all of it. Otherwise the cluster becomes
-# degraded after 3 s, and the page's last command fails. The longer timeouts leave 180 ms of slack for a busy machine.
+# degraded after 3 s, and the page's output differs. The longer timeouts leave 180 ms of slack for a busy machine.
 palisade key new cluster.key
 palisade context new --key cluster.key --endpoints 127.0.0.1:7170,127.0.0.2:7170,127.0.0.3:7170
 

@@ -7,7 +7,7 @@ use super::{Text, assert_none, manifests, root, texts};
 
 const EXAMPLES: [&str; 2] = ["examples", "crates/fence/examples"];
 /// Released binaries cite these paths. The pages only point to the place where their content is now, so the index omits them.
-const MOVED_PAGES: [&str; 2] = ["docs/operate/doctor.md", "docs/use/schedules.md"];
+const MOVED_PAGES: [&str; 1] = ["docs/operate/doctor.md"];
 
 /// Returns the main pages at the top of the repository, all pages in `docs`, and the guides in the rustdoc of the fences.
 fn pages() -> Vec<Text> {

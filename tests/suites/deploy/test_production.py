@@ -27,7 +27,9 @@ PROMETHEUS = "/etc/prometheus/prometheus.yml"
 INSTALL = f"apt-get install -y cron postgresql-client\n{INSTALL_PACKAGE}service cron start\n"
 MONITORING = ("docs/operate/monitoring.md", "Set up Prometheus")
 INSTALL_PROMETHEUS, START_PROMETHEUS = blocks(*MONITORING)
-RESTART_ALERTMANAGER, TEST_ALERT = re.search("`(service prometheus-alertmanager .*?)`.*`(amtool .*?)`", section(*MONITORING)).groups()
+RESTART_ALERTMANAGER, TEST_ALERT = re.search(
+    "`(service prometheus-alertmanager .*?)`.*`(amtool .*?)`", section(*MONITORING)
+).groups()
 BACKUPS = ("docs/operate/backup.md", "Back up every day")
 (BACK_UP,) = blocks(*BACKUPS)
 SAVED_FILES = [*re.findall("`(/.*?)`", section(*BACKUPS).split("\nAdd ")[1]), "/opt/billing"]

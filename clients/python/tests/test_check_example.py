@@ -1,12 +1,10 @@
-"""Tests the service in docs/fence/check for the faults that `palisade conform` and `palisade drill` don't cause.
-
-The suite `docs` runs these two commands against both programs, because docs/fence/check/README.md shows them.
-"""
+"""Tests the service in docs/fence/check with `palisade conform` and `palisade drill`, and for the faults that they don't cause."""
 
 import contextlib
 import http.client
 import json
 import os
+import re
 import socket
 import sqlite3
 from concurrent.futures import ThreadPoolExecutor
@@ -84,6 +82,19 @@ def start(tmp_path_factory):
 def service(request, start, cluster):
     with start(request.param, cluster.context) as service:
         yield service
+
+
+def test_conform_passes(service, cluster):
+    routes = ["--write", "POST /orders", "--claim", "POST /claim", "--read", "/orders"]
+    assert " 0 failed, 1 skipped" in cluster.run("conform", f"http://127.0.0.1:{service.port}", "--lock", "orders", *routes)
+
+
+def test_drill_of_the_manual_passes(service, cluster, monkeypatch):
+    page = (REPOSITORY / "docs/fence/test-a-service.md").read_text()
+    worker, verify = re.search(r"<<'EOF'\n(.*?)EOF", page, re.DOTALL)[1], re.search(r"verify='(.*)'", page)[1]
+    monkeypatch.setitem(cluster.environment, "URL", f"http://127.0.0.1:{service.port}")
+    options = ["--after", "30s", "--rejected-output", "STALE", "--verify", verify]
+    assert "REJECTED" in cluster.run("drill", "orders", *options, "--", "sh", "-c", worker)
 
 
 @pytest.mark.parametrize("script", PROGRAMS)

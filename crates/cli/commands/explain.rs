@@ -161,8 +161,8 @@ mod tests {
         };
         let tables = [
             include_str!("../../../docs/reference/errors.md"),
-            include_str!("../../../docs/fence/adapters/services.md"),
-            include_str!("../../../docs/fence/adapters/mysql.md"),
+            include_str!("../../../docs/fence/test-a-service.md"),
+            include_str!("../../../docs/reference/mysql.md"),
         ];
         let in_rows = tables
             .iter()

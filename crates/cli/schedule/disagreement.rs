@@ -1,4 +1,4 @@
-//! Finds evidence that a job's scheduler and `--schedule` disagree about the time (docs/use/schedules.md).
+//! Finds evidence that a job's scheduler and `--schedule` disagree about the time (docs/reference/jobs.md).
 //!
 //! Cron mails every warning, so one late start isn't enough: it can be a run by hand, a retry, or a timer catching up after a reboot.
 

@@ -1,4 +1,4 @@
-//! Decides whether a later scheduled time has overtaken an invocation (docs/use/schedules.md).
+//! Decides whether a later scheduled time has overtaken an invocation (docs/use/cron.md).
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Defines how a service reports each [`FenceError`]: name, HTTP status and gRPC code.
 //!
-//! `docs/fence/adapters/services.md` lists the same mapping, and a test compares the two.
+//! `docs/fence/test-a-service.md` lists the same mapping, and a test compares the two.
 
 use palisade_core::rejections::Reason;
 use serde_json::{Map, Value, json};

@@ -34,8 +34,8 @@ def stop_all_processes(*_):
 
 
 def trust_authority(cluster):
-    """Runs the commands of docs/use/console.md, and returns the home folder for a browser that trusts the cluster."""
-    blocks = re.findall(r"```sh\n(.*?)```", (REPOSITORY / "docs/use/console.md").read_text(), re.DOTALL)
+    """Runs the commands of docs/reference/console.md, and returns the home folder for a browser that trusts the cluster."""
+    blocks = re.findall(r"```sh\n(.*?)```", (REPOSITORY / "docs/reference/console.md").read_text(), re.DOTALL)
     commands = f'palisade() {{ "{PROGRAM}" "$@"; }}\n' + next(block for block in blocks if "certutil" in block)
     subprocess.run(["bash", "-eo", "pipefail", "-c", commands], cwd=cluster.folder, env=cluster.environment, check=True)
     return cluster.folder / "palisade-browser"

@@ -1,4 +1,4 @@
-"""Tries the examples of docs/use/cron.md for systemd, Compose and Kubernetes. tests/suites/jobs/cron has that for cron."""
+"""Tries the examples of docs/reference/jobs.md for systemd, Compose and Kubernetes. tests/suites/jobs/cron has that for cron."""
 
 import json
 import re
@@ -16,7 +16,8 @@ import yaml
 from support import PROGRAM, REPOSITORY, build_image, code_blocks, docker, import_image, palisade_image, retry, run
 from test_compose import NODES, Project
 
-PAGE = REPOSITORY / "docs/use/cron.md"
+GUIDE = REPOSITORY / "docs/use/cron.md"
+PAGE = REPOSITORY / "docs/reference/jobs.md"
 BERLIN = ZoneInfo("Europe/Berlin")
 
 
@@ -30,7 +31,7 @@ def image_without_shell():
 
 class Schedulers(unittest.TestCase):
     def test_no_example_needs_a_shell(self):
-        blocks = [code_blocks(PAGE, language) for language in ("text", "ini", "yaml")]
+        blocks = [code_blocks(GUIDE, "text"), code_blocks(PAGE, "ini"), code_blocks(PAGE, "yaml")]
         examples = [code for block in blocks for code in block.values()]
         self.assertEqual(len(examples), 4)
         for example in examples:

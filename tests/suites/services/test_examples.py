@@ -1,4 +1,4 @@
-"""Runs the example services in docs/fence/check/README.md. The `docs` suite and the Python client's tests cover the Python ones."""
+"""Runs the example services in docs/reference/sequencers.md. The Python client's tests cover the Python ones."""
 
 import contextlib
 import http.client
@@ -16,8 +16,9 @@ import pytest
 from cluster import PROGRAM, REPOSITORY, Cluster, free_port
 from proxies import Proxy
 
-PAGE = (REPOSITORY / "docs/fence/check/README.md").read_text()
-COMMANDS = dict(re.findall(r"^\| \[(Go|Java|Node\.js)\]\(\S+\) \| `(.+) 8080` \|$", PAGE, re.MULTILINE))
+EXAMPLES = (REPOSITORY / "docs/reference/sequencers.md").read_text()
+PAGE = (REPOSITORY / "docs/fence/test-a-service.md").read_text()
+COMMANDS = dict(re.findall(r"^\| \[(Go|Java|Node\.js)\]\(\S+\) \| `(.+) 8080` \|$", EXAMPLES, re.MULTILINE))
 WORKER = re.search(r"<<'EOF'\n(.*?)EOF", PAGE, re.DOTALL)[1]
 HTTP_CLIENTS = ["Go", "Java", "Node.js"]
 

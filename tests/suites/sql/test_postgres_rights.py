@@ -165,8 +165,8 @@ def test_name_of_a_role_or_schema_stays_with_its_user(connect, taken):
 
 
 def test_manual_lists_the_security_definer_functions(connect):
-    page = (REPOSITORY / "docs/fence/postgres-admin.md").read_text()
-    section = page.split("### `SECURITY DEFINER` functions")[1].split("\n#")[0]
+    page = (REPOSITORY / "docs/reference/postgresql.md").read_text()
+    section = page.split("## `SECURITY DEFINER` functions")[1].split("\n#")[0]
     installed = dict(set_up(connect).execute("SELECT proname, proconfig FROM pg_proc WHERE prosecdef").fetchall())
     assert sorted(re.findall(r"`(palisade_\w+)`", section)) == sorted(installed)
     assert f"These {len(installed)} functions" in section

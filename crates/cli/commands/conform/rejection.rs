@@ -1,4 +1,4 @@
-//! The status codes with which a service must reject a write, as described in docs/fence/adapters/services.md.
+//! The status codes with which a service must reject a write, as described in docs/fence/test-a-service.md.
 
 use tonic::Code;
 

@@ -282,7 +282,7 @@ fn grpc_response_to_a_stale_token_has_both_tokens() {
 
 #[test]
 fn services_page_lists_all_errors() {
-    let page = include_str!("../../../../docs/fence/adapters/services.md");
+    let page = include_str!("../../../../docs/fence/test-a-service.md");
     let (lock, text) = (|| LockName::new("a").unwrap(), String::new);
     let (slot, token) = (Slot(0), Token::new(1).unwrap());
     let rejected = NotHolding::Rejected { lock: lock(), token, lowest_accepted: token };

@@ -1,4 +1,4 @@
-# Setup for testing the commands in docs/use/console.md. The functions run the browsers without a window, and check that they load the
+# Setup for testing the commands in docs/reference/console.md. The functions run the browsers without a window, and check that they load the
 # console's script. That happens only if they trust the node's certificate.
 start_dev_cluster
 

@@ -1,4 +1,4 @@
-"""Runs the migrations of FENCING.md with Alembic and Django, forward and backward."""
+"""Runs the migrations of clients/POOLS.md with Alembic and Django, forward and backward."""
 
 import contextlib
 import itertools
@@ -16,6 +16,7 @@ from cluster import REPOSITORY
 from stores import new_database
 
 CLIENT = REPOSITORY / "clients/python"
+PAGE = REPOSITORY / "clients/POOLS.md"
 numbers = itertools.count()
 DJANGO = ["django", "migrate", "--settings", "settings"]
 ALEMBIC_ENV = """import os, sqlalchemy
@@ -33,7 +34,7 @@ with palisade_locks.connect(ttl=60).lock("orders") as held, PostgresFence("order
 
 
 def code_of(file):
-    return re.search(rf"^```python\n# {file}\n(.*?)^```", (CLIENT / "FENCING.md").read_text(), re.DOTALL | re.MULTILINE)[1]
+    return re.search(rf"^```python\n# {file}\n(.*?)^```", PAGE.read_text(), re.DOTALL | re.MULTILINE)[1]
 
 
 def with_alembic(_port, _name):
@@ -74,7 +75,7 @@ def run(cluster, tmp_path):
 
 def state_of(db):
     try:
-        db.execute("SET ROLE closer; INSERT INTO orders VALUES (2); RESET ROLE")
+        db.execute("SET ROLE biller; INSERT INTO orders VALUES (2); RESET ROLE")
     except psycopg.Error as error:
         assert error.sqlstate == "PF428"
         return "enforces"
@@ -85,9 +86,9 @@ def state_of(db):
 def test_migrations_of_the_page_go_both_ways(tool, postgres, run):
     name = new_database(postgres[0], f"migrated{next(numbers)}")["PGDATABASE"]
     with psycopg.connect(host="127.0.0.1", port=postgres[0], user="postgres", dbname=name, autocommit=True) as db:
-        if not db.execute("SELECT FROM pg_roles WHERE rolname = 'closer'").rowcount:
-            db.execute("CREATE ROLE closer")
-        db.execute("CREATE TABLE orders (id int); GRANT ALL ON orders TO closer")
+        if not db.execute("SELECT FROM pg_roles WHERE rolname = 'biller'").rowcount:
+            db.execute("CREATE ROLE biller")
+        db.execute("CREATE TABLE orders (id int); GRANT ALL ON orders TO biller")
         files, steps = tool(postgres[0], name)
         for arguments, state in steps:
             run(files, arguments, f"postgresql+psycopg://postgres@127.0.0.1:{postgres[0]}/{name}")
@@ -123,7 +124,7 @@ def as_for_mysql(code):
     for old, new in {
         "PostgresFence": "MysqlFence",
         "report_tables": "protect",
-        ', roles=["closer"]': "",
+        ', roles=["biller"]': "",
         '"postgresql"': '"mysql"',
     }.items():
         code = code.replace(old, new)

@@ -38,6 +38,8 @@ class Link:
         self.was_standby = False
         # Whether a claim or a check may have changed a setting of the session.
         self.has_changed_session = False
+        # Whether the fence has closed the connection, so that its pool must replace it.
+        self.is_discarded = False
 
     @property
     def raw(self) -> Any:

@@ -7,10 +7,12 @@ import re
 import secrets
 import warnings
 import weakref
+from collections.abc import Iterator
 from importlib.resources import files
 from typing import Any
 
 from .._held import Held
+from .._log import log
 from ._databases import DatabaseFence, _with_cursors
 from ._errors import FenceError
 from ._holds import is_after_release
@@ -32,6 +34,12 @@ IS_READ_ONLY_TRANSACTION = 1792
 RESTORE_SESSION = """SET /*M! SESSION idle_write_transaction_timeout = CAST(
     IF(@palisade_set_timeout AND @@idle_write_transaction_timeout = 30, 0, @@idle_write_transaction_timeout) AS UNSIGNED), */
     @palisade_set_timeout = NULL, @palisade_writer = uuid()"""
+# Aurora's readers set only `innodb_read_only`.
+FIND_REPLICA = """SELECT 1 FROM DUAL WHERE CAST(@@global.read_only AS char) NOT IN ('0', 'OFF')
+    OR CAST(@@global.innodb_read_only AS char) NOT IN ('0', 'OFF')"""
+# The methods that close a connection, in order of preference. PyMySQL's `close` makes the program's own `close` fail, and that of
+# Connector/Python may only return the connection to its pool.
+CLOSING = ("_force_close", "disconnect", "close")
 
 # The connections whose server accepted writes at the last look. Their checks don't spend a round trip on asking again.
 _to_primaries: weakref.WeakSet[Any] = weakref.WeakSet()
@@ -190,7 +198,7 @@ class MysqlLink(Link):
         return contextlib.closing(type(raw)(**settings, database=raw.db, ssl=tls, connect_timeout=CONNECT_SECONDS))
 
     def is_standby(self) -> bool:
-        self.was_standby = bool(self._read("SELECT 1 FROM DUAL WHERE CAST(@@global.read_only AS char) NOT IN ('0', 'OFF')"))
+        self.was_standby = bool(self._read(FIND_REPLICA))
         (_to_primaries.discard if self.was_standby else _to_primaries.add)(unwrapped(self.driver))
         return self.was_standby
 
@@ -214,10 +222,35 @@ class MysqlLink(Link):
         return self._cursor.fetchall()
 
     def restore_session(self) -> None:
-        # The program's own statement reports a broken connection.
-        with contextlib.suppress(Exception):
+        with self._discarding_on_failure("remove its token"):
             self.run(RESTORE_SESSION)
-            self.has_changed_session = False
+        self.has_changed_session = False
+
+    def abandon(self) -> None:
+        with self._discarding_on_failure("roll back its fenced transaction"):
+            self.end("rollback")
+
+    @contextlib.contextmanager
+    def _discarding_on_failure(self, step: str) -> Iterator[None]:
+        """Closes the connection if its cleanup fails, because code without a lock could otherwise write under its token.
+
+        The program's next statement reports the closed connection.
+        """
+        try:
+            yield
+        except Exception as error:
+            self._discard()
+            log.warning("closed a MySQL connection, because the fence could not %s: %s", step, error)
+        except BaseException:
+            self._discard()
+            raise
+
+    def _discard(self) -> None:
+        self.is_discarded = True
+        self.has_changed_session = self._is_open = False
+        driver = unwrapped(self.driver)
+        with contextlib.suppress(Exception):
+            next(getattr(driver, name) for name in CLOSING if hasattr(driver, name))()
 
     def _call(self, procedure: str, cluster: str, held: Held | Sequencer) -> None:
         self.has_changed_session = True
@@ -315,6 +348,8 @@ def _rejection(error: Exception, held: Held | Sequencer) -> FenceError | None:
         case (1305, str(message), *_) if "palisade_share" in message:
             return _no_share()
         case (1290 | 1836, str(message), *_) if "read-only" in message:
+            return _on_replica()
+        case (1036 | 1874, *_):  # These come from `innodb_read_only`.
             return _on_replica()
         case (1146 | 1305, *_):  # The table or the procedure is missing.
             return _no_marks()

@@ -209,6 +209,8 @@ def _check_in(raw: object, record: Any) -> None:
         # An invalidated connection is already closed.
         if raw is not None:
             gate.restore_session()
+            if gate.link.is_discarded:
+                record.invalidate()
         gate.close()
 
 

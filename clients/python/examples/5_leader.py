@@ -1,22 +1,39 @@
-"""Elects one of several schedulers. Another one takes over if the leader dies, and everybody can look up its address."""
+"""Elects one of several schedulers, and tells the others who leads. Start each with its own address as the argument."""
 
+import sys
+import threading
 import time
 
 import palisade_locks
 
+ELECTION = "scheduler/leader"
+address = sys.argv[1] if len(sys.argv) > 1 else "10.0.0.7:8080"
 client = palisade_locks.connect()
-election = client.lock("scheduler/leader", metadata="10.0.0.7:8080")
 
-for _term in range(2):  # A real scheduler repeats this forever.
+
+def follow() -> None:
+    for leader in client.observe(ELECTION):
+        if leader and leader.metadata != address:
+            print("following", leader.metadata, flush=True)
+
+
+def lead() -> None:
+    with client.lock(ELECTION, metadata=address) as leadership:
+        print("leading under token", leadership.token, flush=True)
+        while True:
+            leadership.check()  # Check before each effect.
+            print("running what is due", flush=True)
+            time.sleep(1)
+
+
+threading.Thread(target=follow, daemon=True).start()
+while True:
     try:
-        with election as leadership:
-            print(f"leading under token {leadership.token}")
-            for _ in range(3):
-                leadership.check()  # Check before each effect.
-                print("running what is due")
-                time.sleep(0.1)
-            leader = client.holder("scheduler/leader")
-            assert leader is not None
-            print("the leader is at", leader.metadata)
+        lead()
     except palisade_locks.LockLost as lost:
-        print("stopped leading:", lost)
+        print("stopped leading:", lost, flush=True)
+    except palisade_locks.PalisadeError as error:
+        # Outlast an outage, but not a mistake such as a missing permission.
+        if error.name != "UNAVAILABLE":
+            raise
+        print("trying again:", error, flush=True)

@@ -1,17 +1,20 @@
 """Runs the examples, and the code in README.md and FENCING.md."""
 
+import contextlib
 import re
 import shlex
 import shutil
 import socket
 import subprocess
 import sys
+import threading
 
 import psycopg
 import pytest
-from cluster import PROGRAM, free_port, wait_until
+from cluster import PROGRAM, Cluster, free_port, wait_until
 from support import HANG_SECONDS, ROOT, python, run
 
+from palisade_locks import connect
 from palisade_locks.fence import PostgresFence
 
 EXAMPLES = {
@@ -19,10 +22,11 @@ EXAMPLES = {
     "2_timeout.py": "cleaning up",
     "3_fenced_write.py": "refused: STALE: ",
     "4_semaphore.py": "download 5 has slot",
-    "5_leader.py": "the leader is at 10.0.0.7:8080",
     "6_async.py": "shard 2 done",
     "7_fenced_engine.py": "fenced with the mark ",
 }
+# This example runs until it is stopped.
+LEADER = ROOT / "examples/5_leader.py"
 SERVICES = ROOT / "examples/services"
 SERVERS = {
     "flask": "-m flask --app with_flask run --port",
@@ -49,9 +53,29 @@ def is_listening(server, port):
         return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
-@pytest.mark.parametrize("example", sorted(path.name for path in ROOT.glob("examples/*.py")))
+@pytest.mark.parametrize("example", sorted(path.name for path in ROOT.glob("examples/*.py") if path != LEADER))
 def test_example_runs(cluster, example):
     assert EXAMPLES[example] in run(ROOT / "examples" / example)
+
+
+def wait_for_line(process, start):
+    assert any(line.startswith(start) for line in process.stdout), f"the example ended before it printed {start!r}"
+
+
+def test_leader_example_follows_and_outlasts_an_outage(cluster, monkeypatch):
+    with Cluster(size=1) as own, contextlib.ExitStack() as stack:
+        monkeypatch.setenv("PALISADE_CONTEXT", str(own.context))
+        with connect(ttl=60).lock("scheduler/leader", metadata="first:1"):
+            example = stack.enter_context(python(LEADER, "second:1"))
+            watchdog = threading.Timer(2 * HANG_SECONDS, example.kill)
+            stack.callback(watchdog.cancel)
+            watchdog.start()
+            assert example.stdout.readline() == "following first:1\n"
+        assert example.stdout.readline().startswith("leading")
+        with own.killed(0):
+            wait_for_line(example, "stopped leading")
+            wait_for_line(example, "trying again")
+        wait_for_line(example, "leading")
 
 
 def test_first_example_of_the_readme_runs_alone(cluster, tmp_path):
@@ -66,6 +90,7 @@ def test_code_of_the_readme_runs(cluster, tmp_path):
         "cleaning up",
         "verified token",
         "leads at 10.0.0.7:8080",
+        "transferring under tokens",
         "shard 3 under",
         "done under token",
         "sending invoices under token",
@@ -80,9 +105,7 @@ def test_database_code_of_both_pages_is_fenced(cluster, postgres, database_url, 
     run(SERVICES / "migrate.py")
     subprocess.run([PROGRAM, "lock", "orders", "--", sys.executable, "-c", job], check=True, timeout=HANG_SECONDS)
     call = "import sqlalchemy; engine = sqlalchemy.create_engine('postgresql+psycopg://')\n"
-    call += "with engine.begin() as db: db.exec_driver_sql('CREATE ROLE closer')\n"
-    call += "for step in (report, enforce, undo_enforce, undo_report, report, enforce):\n"
-    call += "    with engine.begin() as db: step(db)\nclose_orders(engine)"
+    call += "with engine.begin() as db: fence.protect_tables(db, 'orders')\nclose_orders(engine)"
     run("-c", next(block for block in code_blocks("README.md", "python") if "PostgresFence" in block) + call)
     with psycopg.connect(database_url) as db:
         assert db.execute("SELECT line, lock FROM orders, palisade_marks").fetchall() == [("closed", "orders")]

@@ -9,8 +9,8 @@ from members import KINDS, count_disturbances
 
 TTL = 4
 LOCK_DELAY = 1
-# docs/use/shards.md states how long one troubled member can keep a shard idle: the TTL, the lock-delay and 3 s after a crash, or
-# three rounds of failures and 3 s. A round of a stalled command takes 2.5 s here. A leader that fails restarts the leases.
+# docs/reference/shards.md states how long one troubled member can keep a shard idle: the TTL, the lock-delay and 3 s after a crash,
+# or three rounds of failures and 3 s. A round of a stalled command takes 2.5 s here. A leader that fails restarts the leases.
 TROUBLE_SECONDS = max(TTL + LOCK_DELAY, 3 * 2.5) + 3
 # The time for a handover. It is also the time in which nobody can know that a member has died.
 HANDOVER_SECONDS = 4

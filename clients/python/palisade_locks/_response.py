@@ -7,6 +7,8 @@ from ._http import Document
 from ._rules import Action, Moment, classify
 
 UPGRADE_ADVICE = "Upgrade the nodes to 0.5.0 or newer."
+# Older nodes refuse a multi-lock request with one of these texts, depending on their release.
+LOCKS_ARE_UNKNOWN = ('"locks" is unknown', "unknown field `locks`")
 
 
 @dataclass
@@ -28,6 +30,6 @@ class Response:
         name, detail, advice = (self.document.get(name) or "" for name in ("title", "detail", "advice"))
         if name == "UNKNOWN_CALL":
             advice = "This client needs newer nodes, so upgrade the nodes first."
-        elif self.status == 400 and "unknown field `locks`" in detail:
+        elif self.status == 400 and any(text in detail for text in LOCKS_ARE_UNKNOWN):
             detail, advice = "these nodes cannot grant several locks in one request", UPGRADE_ADVICE
         return kind(name, detail, advice)

@@ -206,6 +206,8 @@ class Engine:
 
     def _tidy(self) -> None:
         global _current
+        if self._is_stopping:
+            return
         self.loop.call_later(TIDY_SECONDS, self._tidy)
         self.run_inbox()
         for check in list(self.checks):

@@ -10,6 +10,7 @@ from typing import Any
 
 from ._errors import PalisadeError
 from ._input import certificates_of, check_for_openssl, parse_context, parse_endpoints, read_text
+from ._sockets import new_tls
 
 TEXT_FIELDS = ("authority", "server_name", "token", "token_file", "certificate_file", "key_file")
 
@@ -31,7 +32,7 @@ class Context:
         """Returns settings that trust only the context's authority, or `None` for a context without TLS."""
         if self.authority is None:
             return None
-        tls = ssl.create_default_context(cadata=certificates_of(self.authority))
+        tls = new_tls(certificates_of(self.authority))
         if self.certificate_file and self.key_file:
             check_for_openssl(self.certificate_file)
             check_for_openssl(self.key_file)

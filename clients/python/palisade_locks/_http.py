@@ -12,7 +12,7 @@ from ._clock import monotonic
 from ._context import Context
 from ._framing import read_message
 from ._names import Addresses, HostName
-from ._threads import unpatched
+from ._sockets import new_socket
 
 Document = dict[str, Any]
 
@@ -151,7 +151,7 @@ class Pool:
             family, kind, protocol, _, address = addresses[(first + tried) % len(addresses)]
             try:
                 with contextlib.ExitStack() as cleanup:
-                    new: socket.socket = cleanup.enter_context(unpatched(socket, "socket")(family, kind, protocol))
+                    new = cleanup.enter_context(new_socket(family, kind, protocol))
                     self._sockets.add(new)
                     new.setblocking(False)
                     async with asyncio.timeout(ADDRESS_SECONDS if tried + 1 < len(addresses) or not is_current else None):

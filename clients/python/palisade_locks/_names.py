@@ -8,7 +8,8 @@ from typing import Any
 
 from ._clock import monotonic
 from ._helper_threads import start_helper
-from ._threads import unpatched, will_fork_in_c
+from ._sockets import look_up
+from ._threads import will_fork_in_c
 
 # How long connections wait for a lookup before they use the last good addresses.
 PROMPT_SECONDS = 0.1
@@ -106,7 +107,7 @@ class HostName:
             lookup.get_loop().call_soon_threadsafe(self._finish, lookup, addresses, error)
 
     def _ask_system(self, flags: int) -> Addresses:
-        return list(unpatched(socket, "getaddrinfo")(self.host, self._port, type=socket.SOCK_STREAM, flags=flags))
+        return look_up(self.host, self._port, flags)
 
     def _finish(self, lookup: asyncio.Future[None], addresses: Addresses, error: str) -> None:
         self._addresses = addresses or self._addresses

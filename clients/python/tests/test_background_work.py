@@ -123,3 +123,21 @@ def test_calls_work_when_an_agent_replaces_the_socket_class(cluster, name):
             print("held")
     """
     assert set(output(cluster, name, code).split()) == {"traced", "held"}
+
+
+def test_calls_bypass_the_fake_sockets_of_an_http_mock(cluster, name):
+    wrong_name = cluster.write_context(server_name="other.example")
+    code = f"""
+        import _socket, ssl
+        class Fake:
+            pass
+        socket.socket = socket.getaddrinfo = ssl.SSLContext = Fake
+        socket.socketpair = _socket.socketpair
+        with palisade_locks.connect().lock(name):
+            print("held")
+        try:
+            palisade_locks.connect(context="{wrong_name}").holder(name)
+        except palisade_locks.PalisadeError as error:
+            print(error.name)
+    """
+    assert output(cluster, name, code) == "held\nTLS_FAILED\n"

@@ -121,9 +121,7 @@ impl Reference {
         let mut described = BTreeMap::new();
         while let Some(message) = self.linked.pop_first() {
             let name = schema_name(&message).to_owned();
-            if !described.contains_key(&name) {
-                described.insert(name, self.message(&message));
-            }
+            described.entry(name).or_insert_with(|| self.message(&message));
         }
         described.into_values().collect()
     }

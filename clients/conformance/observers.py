@@ -1,5 +1,6 @@
 """Checks observers, which follow the holder of a lock."""
 
+import itertools
 import json
 import statistics
 import time
@@ -33,7 +34,7 @@ def wait_for_holder(observer, token, seconds=30):
 
 def assert_in_order(observer):
     tokens = tokens_of(observer)
-    assert all(earlier != later for earlier, later in zip(tokens, tokens[1:])), f"a holder is repeated: {tokens}"
+    assert all(earlier != later for earlier, later in itertools.pairwise(tokens)), f"a holder is repeated: {tokens}"
     held = [token for token in tokens if token]
     assert held == sorted(held), f"the observer went back: {tokens}"
 
@@ -147,7 +148,7 @@ def hundred_observers_need_few_connections_and_no_watch(test):
             wait_for_holder(observer, None)
         assert [test.cluster.scrape(node)["palisade_watch_streams"] for node in range(3)] == [0, 0, 0]
         with test.cluster.killed(test.cluster.leader()):
-            for observer, held in zip(observers, [candidate.lock(name) for name in names]):
+            for observer, held in zip(observers, [candidate.lock(name) for name in names], strict=True):
                 wait_for_holder(observer, held.token)
 
 

@@ -1,7 +1,8 @@
 """Uses a client at random behind a faulty proxy, and then compares the cluster with what the application believes.
 
-Tasks acquire one or several locks, time out, cancel, fail and release. Each round ends at rest, with some locks held and some calls waiting.
-PALISADE_CHAOS_SECONDS sets the length, and PALISADE_CHAOS_SEED the choices of tasks and faults. Their timing still varies.
+Tasks acquire one or several locks, time out, cancel, fail and release. Each round ends at rest, with some locks held and
+some calls waiting. PALISADE_CHAOS_SECONDS sets the length, and PALISADE_CHAOS_SEED the choices of tasks and faults.
+Their timing still varies.
 """
 
 import os

@@ -295,8 +295,9 @@ INCIDENT = [
 ]
 
 TRANSFER = "the key of a multi-lock request".ljust(32, ".")
+TRANSFER_LOCKS = [{"lock": "to"}, {"lock": "from", "mode": "shared"}]
 LOCK_SETS = [
-    post("batch", "transfer", key=TRANSFER, ttl_ms=HOUR, acquire=[{"number": 1, "locks": [{"lock": "to"}, {"lock": "from", "mode": "shared"}]}]),
+    post("batch", "transfer", key=TRANSFER, ttl_ms=HOUR, acquire=[{"number": 1, "locks": TRANSFER_LOCKS}]),
     post("observe_holders", locks=[{"lock": "to", "version": ""}], after=0, wait_ms=5000),
     post("unlock", "the end of the transfer", key=TRANSFER),
 ]

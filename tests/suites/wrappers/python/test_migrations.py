@@ -25,29 +25,6 @@ with sqlalchemy.create_engine(os.environ["URL"]).begin() as db:
     context.configure(connection=db)
     context.run_migrations()
 """
-ALEMBIC_REPORT = """from alembic import op
-from palisade_locks.fence import PostgresFence
-revision, down_revision = "a", None
-def upgrade():
-    PostgresFence.install(op.get_bind())
-    PostgresFence("orders").report_tables(op.get_bind(), "orders", roles=["closer"])
-def downgrade():
-    PostgresFence.unprotect_tables(op.get_bind(), "orders")
-"""
-DJANGO_ENFORCE = """from django.db import migrations
-from palisade_locks.fence import PostgresFence
-fence = PostgresFence("orders")
-def enforce(apps, editor):
-    if editor.connection.vendor == "postgresql":
-        fence.protect_tables(editor, "orders", roles=["closer"])
-def undo(apps, editor):
-    if editor.connection.vendor == "postgresql":
-        fence.unprotect_tables(editor, "orders")
-        fence.report_tables(editor, "orders", roles=["closer"])
-class Migration(migrations.Migration):
-    dependencies = [("shop", "0002_report")]
-    operations = [migrations.RunPython(enforce, undo)]
-"""
 WRITE = """import os, sqlalchemy, palisade_locks
 from palisade_locks.fence import PostgresFence
 engine = sqlalchemy.create_engine(os.environ["URL"])
@@ -62,7 +39,8 @@ def code_of(file):
 
 def with_alembic(_port, _name):
     """Returns the files, and each command with the state in which it leaves the table."""
-    files = {"alembic.ini": "[alembic]\nscript_location = .", "env.py": ALEMBIC_ENV, "versions/a.py": ALEMBIC_REPORT}
+    migration = code_of("alembic_report.py") + "\nrevision = 'a'\ndown_revision = None\n"
+    files = {"alembic.ini": "[alembic]\nscript_location = .", "env.py": ALEMBIC_ENV, "versions/a.py": migration}
     return files, [(["alembic", "upgrade", "head"], "reports"), (["alembic", "downgrade", "base"], "plain")]
 
 
@@ -74,7 +52,7 @@ def django_files(database, migrations):
 
 
 def both_steps():
-    return {"0002_report": code_of("django_report.py"), "0003_enforce": DJANGO_ENFORCE}
+    return {"0002_report": code_of("django_report.py"), "0003_enforce": code_of("django_enforce.py")}
 
 
 def with_django(port, name):

@@ -37,7 +37,9 @@ record Context(
         }
         Optional<Path> folder = findFolder(environment);
         if (!named.isEmpty()) {
-            return read(folder.orElseThrow(() -> invalid("there is no directory for contexts: set HOME or XDG_CONFIG_HOME"))
+            // A service may have no variable for its home. Its user's selected context still doesn't apply, because nobody named it.
+            return read(folder.or(() -> findFolder(Map.of("HOME", System.getProperty("user.home", ""))))
+                    .orElseThrow(() -> invalid("there is no directory for contexts: set HOME or XDG_CONFIG_HOME"))
                     .resolve(named + ".json"));
         }
         if (!endpoints.isEmpty()) {
@@ -106,7 +108,8 @@ record Context(
     private static Optional<Path> findFolder(Map<String, String> environment) {
         Path configured = Path.of(environment.getOrDefault("XDG_CONFIG_HOME", ""), "palisade");
         Path usual = Path.of(environment.getOrDefault("HOME", ""), ".config", "palisade");
-        return Stream.of(configured, usual).filter(Path::isAbsolute).findFirst();
+        Path onWindows = Path.of(environment.getOrDefault("USERPROFILE", ""), ".config", "palisade");
+        return Stream.of(configured, usual, onWindows).filter(Path::isAbsolute).findFirst();
     }
 
     /**

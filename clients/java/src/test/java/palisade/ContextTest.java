@@ -40,6 +40,27 @@ public class ContextTest {
     }
 
     @Test
+    public void contextsAreFoundWithoutHomeOnWindows() throws IOException {
+        var environment = Map.of("USERPROFILE", folder.getRoot().toString());
+        Path named = write(".config/palisade/production.json", "{'endpoints': ['production:1']}");
+        Path selected = write(".config/palisade/current.json", "{'endpoints': ['dev:1']}");
+        assertEquals(named, Context.find("production", List.of(), environment).file());
+        assertEquals(selected, Context.find("", List.of(), environment).file());
+    }
+
+    @Test
+    public void onlyANamedContextIsFoundWithoutAnyVariable() throws IOException {
+        Path named = write(".config/palisade/current.json", "{'endpoints': ['dev:1']}");
+        String home = System.setProperty("user.home", folder.getRoot().toString());
+        try {
+            assertEquals(named, Context.find("current", List.of(), Map.of()).file());
+            assertEquals(List.of("127.0.0.1:7170"), Context.find("", List.of(), Map.of()).endpoints());
+        } finally {
+            System.setProperty("user.home", home);
+        }
+    }
+
+    @Test
     public void errorsNameTheProblemWithoutTheAccessToken() throws IOException {
         var problems = Map.of(
                 "'token': 'SECRET'", "only sent over TLS",

@@ -17,13 +17,23 @@ final class Addresses {
     /** How often a waiting connection checks whether it is still needed. */
     private static final long TICK_MILLIS = 25;
 
-    /** Unless the addresses are current, the caller must verify the cluster there. */
-    record Found(List<InetAddress> addresses, boolean isCurrent) {}
+    /**
+     * The addresses of a host.
+     *
+     * @param isCurrent they come from a lookup that has just succeeded
+     * @param mayBeCached that lookup may have returned an old answer from the JVM's cache
+     */
+    record Found(List<InetAddress> addresses, boolean isCurrent, boolean mayBeCached) {
+        /** Returns false if the caller must verify the cluster there. With TLS, the handshake makes up for the cache. */
+        boolean isConfirmed(boolean usesTls) {
+            return isCurrent && (usesTls || !mayBeCached);
+        }
+    }
 
     private final String host;
     private final boolean isNumeric;
     private final Threads threads;
-    private Found last = new Found(List.of(), false);
+    private Found last = new Found(List.of(), false, false);
     private Moment asked;
     private Moment ended;
     private boolean isRunning;
@@ -34,12 +44,12 @@ final class Addresses {
     Addresses(String host, Threads threads) {
         this.host = host;
         this.threads = threads;
-        isNumeric = host.contains(":") || host.matches("\\d+(\\.\\d+){3}");
+        isNumeric = HostNames.isNumeric(host);
     }
 
     synchronized Found resolve(boolean canVerify, BooleanSupplier isCanceled) throws IOException {
         if (isNumeric) {
-            return new Found(List.of(InetAddress.getByName(host)), true);
+            return new Found(List.of(InetAddress.getByName(host)), true, false);
         }
         Moment endedBefore = ended;
         start();
@@ -58,7 +68,7 @@ final class Addresses {
             isRefused = false;
             followsRefusal = false;
         }
-        return new Found(last.addresses(), last.isCurrent() && isUsable(false) && isNew);
+        return new Found(last.addresses(), last.isCurrent() && isUsable(false) && isNew, last.mayBeCached());
     }
 
     /** Records that another cluster has answered. A later answer from DNS confirms the next connection. */
@@ -99,12 +109,10 @@ final class Addresses {
         }
     }
 
-    /** The first lookup may come from the JVM's cache. Later ones only fall back on it, in case a resolver minds the spelling. */
     private void lookUp(boolean isFirst) {
-        var found = new Found(List.of(), false);
+        var found = new Found(List.of(), false, false);
         try {
-            List<InetAddress> uncached = isFirst ? List.of() : HostNames.lookUpAgain(host);
-            found = uncached.isEmpty() ? new Found(HostNames.lookUp(host), isFirst) : new Found(uncached, true);
+            found = HostNames.lookUp(host, isFirst);
         } finally {
             finish(found);
         }

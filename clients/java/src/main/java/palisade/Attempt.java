@@ -114,7 +114,7 @@ final class Attempt {
         List<InetAddress> addresses = found.addresses();
         for (int tried = 0; ; tried++) {
             boolean isLast = tried + 1 == addresses.size();
-            var fresh = new Connection(endpoint, request, found.isCurrent() ? 0 : tokenBase);
+            var fresh = new Connection(endpoint, request, found.isConfirmed(nodes.usesTls()) ? 0 : tokenBase);
             use(fresh);
             try {
                 fresh.connect(addresses.get(Math.floorMod(first + tried, addresses.size())), isLast && found.isCurrent());

@@ -1,6 +1,7 @@
 package palisade;
 
 import static org.junit.Assert.assertEquals;
+import static org.junit.Assert.assertNotEquals;
 import static org.junit.Assert.assertNull;
 import static org.junit.Assert.assertThrows;
 import static org.junit.Assert.assertTrue;
@@ -16,6 +17,7 @@ import org.springframework.jdbc.datasource.DriverManagerDataSource;
 /** Covers what the wrapper does differently in MySQL. */
 public class MysqlTest {
     private static final String URL = System.getenv("JDBC_URL");
+    private static final String SESSION = "SELECT connection_id()";
     private static final String TIMEOUT = "SELECT 0 /*M! + @@idle_write_transaction_timeout */";
 
     private final Fence fence = Fence.mysql("java/*");
@@ -78,6 +80,51 @@ public class MysqlTest {
             try (Connection first = pool.getConnection(); Connection second = pool.getConnection()) {
                 assertEquals("0", Store.queryText(first, TIMEOUT));
                 assertEquals("0", Store.queryText(second, TIMEOUT));
+            }
+        }
+    }
+
+    @Test
+    public void failedRemovalOfTheTokenDiscardsTheConnection() throws Exception {
+        try (var pool = new HikariDataSource(); Lock lock = Fixture.lock("java/discarded")) {
+            var spoiler = new RemovalSpoiler(URL);
+            pool.setDataSource(spoiler);
+            pool.setMaximumPoolSize(1);
+            DataSource wrapped = fence.wrap(pool);
+            String first;
+            try (Block block = fence.attach(lock); Connection db = wrapped.getConnection()) {
+                first = Store.queryText(db, SESSION);
+                spoiler.spoilNext();
+            }
+            try (Connection db = wrapped.getConnection()) {
+                assertNotEquals(first, Store.queryText(db, SESSION));
+                try (Block block = fence.attach(lock)) {
+                    Store.execute(db, Fixture.insert(4));
+                }
+                spoiler.spoilNext();
+                assertThrows(SQLException.class, () -> Store.execute(db, Fixture.insert(5)));
+            }
+            try (Connection db = wrapped.getConnection()) {
+                assertEquals("4", Store.queryText(db, "SELECT max(id) FROM orders"));
+                Store.execute(db, "DELETE FROM orders WHERE id = 4");
+            }
+        }
+    }
+
+    @Test
+    public void failedRemovalDiscardsASpareConnection() throws Exception {
+        try (var pool = new HikariDataSource(); Lock lock = Fixture.lock("java/spare discarded")) {
+            var spoiler = new RemovalSpoiler(URL);
+            pool.setDataSource(spoiler);
+            pool.setMaximumPoolSize(2);
+            try (Connection db = fence.wrap(pool).getConnection()) {
+                Store.execute(db, "BEGIN");
+                spoiler.spoilNext();
+                try (Block block = fence.attach(lock)) {
+                    Store.execute(db, "SELECT 1");
+                }
+                assertTrue(spoiler.spoiled.isClosed());
+                Store.execute(db, "COMMIT");
             }
         }
     }

@@ -96,7 +96,7 @@ final class Gate {
         });
     }
 
-    /** Gives code without a lock the session as it was. No fenced transaction may be open. */
+    /** Gives code without a lock the session as it was, or else discards the connection. No fenced transaction may be open. */
     void restoreSession() {
         if (isSessionChanged) {
             isSessionChanged = !store.restoreSession(db);

@@ -138,7 +138,7 @@ final class Guard {
             } catch (SQLException error) {
                 return store.findHigherMark(db, error, grant);
             } finally {
-                db.rollback();
+                Store.rollBack(db);
                 store.restoreSession(db);
             }
         } catch (SQLException | RuntimeException unavailable) {
@@ -275,7 +275,7 @@ final class Guard {
     /** Claims on a primary with {@code default_transaction_read_only}. */
     @SuppressWarnings("try")
     private boolean claimReadWrite(Connection db) throws SQLException {
-        try (Cleanup end = db::rollback) {
+        try (Cleanup end = () -> Store.rollBack(db)) {
             store.beginClaim(db);
             return finishClaim(db);
         }

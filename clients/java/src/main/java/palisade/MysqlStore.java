@@ -72,7 +72,11 @@ final class MysqlStore extends Store {
         try {
             execute(db, RESTORE_SESSION);
             return true;
-        } catch (SQLException | RuntimeException brokenOrBusy) {
+        } catch (SQLException | RuntimeException error) {
+            discard(db);
+            if (!(error instanceof SQLException cause && isDisconnection(cause))) {
+                Background.log(Level.WARNING, "closed a database connection, because its fencing token could not be removed: " + error);
+            }
             return false;
         }
     }
@@ -147,8 +151,8 @@ final class MysqlStore extends Store {
     }
 
     private static boolean isReplica(Connection db) throws SQLException {
-        // Newer versions of MariaDB have names instead of numbers.
-        return !List.of("0", "OFF").contains(queryText(db, "SELECT CAST(@@global.read_only AS char)"));
+        // Aurora's readers set only the second variable. Newer versions of MariaDB have names instead of numbers.
+        return !queryText(db, "SELECT concat(@@global.read_only, @@global.innodb_read_only)").matches("(0|OFF){2}");
     }
 
     /** No variable shows START TRANSACTION READ ONLY, so this tries a locking read. */

@@ -84,10 +84,11 @@ final class SpareConnection implements AutoCloseable {
     public void close() throws SQLException {
         try (db) {
             if (!db.getAutoCommit()) {
-                db.rollback();
+                Store.rollBack(db);
             }
-            store.restoreSession(db);
-            db.setAutoCommit(wasAutoCommit);
+            if (store.restoreSession(db)) {
+                db.setAutoCommit(wasAutoCommit);
+            }
         }
     }
 

@@ -122,8 +122,8 @@ abstract class Store {
     }
 
     /**
-     * Undoes the session settings of earlier checks. No fenced transaction may be open. Returns false instead of throwing, because the
-     * caller's work has already succeeded or failed.
+     * Undoes the session settings of earlier checks. No fenced transaction may be open. If that fails, this discards the connection
+     * and returns false. It doesn't throw, because the caller's work has already succeeded or failed.
      */
     boolean restoreSession(Connection db) {
         return true;
@@ -178,6 +178,35 @@ abstract class Store {
         try (Statement statement = db.createStatement()) {
             statement.execute(sql);
             TestRun.passOnNotes(statement);
+        }
+    }
+
+    /** Rolls back, and discards the connection if that fails. Otherwise its next user could continue a checked transaction. */
+    static void rollBack(Connection db) throws SQLException {
+        try {
+            db.rollback();
+        } catch (SQLException | RuntimeException error) {
+            discard(db);
+            throw error;
+        }
+    }
+
+    /** Ends the session of a connection that may still carry a token, so that code without a lock can't write with it. */
+    static void discard(Connection db) {
+        try {
+            abort(db);
+            // Pools don't notice an abort. They evict the connection once a statement has failed on it.
+            execute(db, "SELECT 1");
+        } catch (SQLException | RuntimeException closed) {
+            // Any further use of the connection fails in the same way.
+        }
+    }
+
+    private static void abort(Connection db) throws SQLException {
+        try {
+            db.abort(Runnable::run);
+        } catch (SQLException | RuntimeException | AbstractMethodError unsupported) {
+            db.unwrap(Connection.class).close();
         }
     }
 

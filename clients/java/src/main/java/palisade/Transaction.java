@@ -335,17 +335,8 @@ final class Transaction {
             checks.forget();
             isCommitDue = false;
             failure = failure == null ? broken : failure;
-            discard();
+            Store.discard(db);
             commit.end(false);
-        }
-    }
-
-    /** Keeps a pool from lending a connection whose transaction may still be open. */
-    private void discard() {
-        try {
-            db.abort(Runnable::run);
-        } catch (SQLException | RuntimeException alreadyBroken) {
-            // The next use of the connection fails in the same way.
         }
     }
 

@@ -27,8 +27,8 @@ final class Acquisition {
     long number;
     /** The request may be in the queue, or has been. An outage doesn't end its wait. */
     boolean isPatient;
-    /** Is set until the warning is logged. A job with wrong endpoints would otherwise wait in silence. */
-    boolean warnsOfOutage;
+    /** The caller is {@code once} with a timeout. */
+    boolean isJob;
     boolean wasSent;
     /** The caller's timeout has passed. So the wait ends as soon as the cluster says that the lock is busy. */
     boolean hasTimedOut;
@@ -57,6 +57,10 @@ final class Acquisition {
         this.json = json;
         this.waits = waits;
         this.holdMaxMillis = holdMaxMillis;
+    }
+
+    String describe() {
+        return (isJob ? "the job " : "the request for ") + name;
     }
 
     /** Returns the rest of a limited hold. It is 1 % shorter than at the cluster, whose clock may run faster. */

@@ -2,7 +2,6 @@ package palisade;
 
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
-import java.lang.System.Logger.Level;
 import java.util.ArrayDeque;
 import java.util.ArrayList;
 import java.util.Deque;
@@ -15,6 +14,7 @@ import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.BooleanSupplier;
 import java.util.function.Consumer;
+import java.util.function.Supplier;
 
 /**
  * Sends a request to one node after another, until one gives a final response.
@@ -76,6 +76,8 @@ final class Call {
     /** When the next attempt is due, counted from {@code started}. */
     private long nextAttemptMillis;
     private long pauseMillis;
+    /** Names a caller that an outage would keep waiting, if there is one. */
+    private Supplier<Optional<String>> waiter = Optional::empty;
     private boolean hasWarned;
 
     Call(Nodes nodes, Request request, Persistence persistence, Consumer<PalisadeException> onFailure) {
@@ -85,6 +87,12 @@ final class Call {
         this.persistence = persistence;
         endpoints = new ArrayDeque<>(nodes.members.inOrder());
         first = endpoints.getFirst();
+    }
+
+    /** Makes this call log the warning of {@link Outage} while {@code findWaiter} names a caller. */
+    Call warningFor(Supplier<Optional<String>> findWaiter) {
+        waiter = findWaiter;
+        return this;
     }
 
     /** Returns the first final response. Returns an empty result if {@code shouldStop} becomes true or the client closes. */
@@ -97,6 +105,7 @@ final class Call {
                 }
                 Result outcome = outcomes.poll(Math.min(TICK_MILLIS, nextAttemptMillis - started.ageMillis()), MILLISECONDS);
                 if (outcome == null) {
+                    warnIfSilent();
                     continue;
                 }
                 open.remove(outcome.attempt());
@@ -138,7 +147,26 @@ final class Call {
         }
     }
 
+    /** Covers an outage in which attempts hang instead of failing. Once all have failed, the call may give up instead of waiting. */
+    private void warnIfSilent() {
+        // If only the first node hangs, a poll takes until the second one has waited too.
+        long expectedMillis = request.isPoll() ? 2 * request.hedgeDelayMillis() : 0;
+        long silenceMillis = Math.min(started.ageMillis(), nodes.outage.silenceMillis());
+        if (silenceMillis >= expectedMillis + Outage.WARNING_MILLIS && !haveAllFailed()) {
+            warn();
+        }
+    }
+
+    private void warn() {
+        if (!hasWarned) {
+            Optional<String> found = waiter.get();
+            hasWarned = found.isPresent();
+            found.ifPresent(name -> nodes.outage.report(name, failure()));
+        }
+    }
+
     private void learnFrom(Result outcome) {
+        nodes.outage.end();
         if (!outcome.attempt().endpoint.equals(first)) {
             nodes.members.prefer(outcome.attempt().endpoint);
         }
@@ -236,19 +264,18 @@ final class Call {
         if (firstFailure == null || wasAccepted) {
             firstFailure = Moment.now();
         }
-        // A learned address that doesn't respond says nothing about the cluster.
-        boolean haveAllFailed = failures.keySet().containsAll(nodes.members.configured)
-                && open.stream().noneMatch(Attempt::mayHaveArrived);
-        if (!haveAllFailed || firstFailure.ageMillis() < GIVE_UP_MILLIS_MIN) {
+        if (!haveAllFailed() || firstFailure.ageMillis() < GIVE_UP_MILLIS_MIN) {
             return;
         }
         if (shouldGiveUp(failure)) {
             throw failure();
         }
-        if ((request.mayQueue() || request.isPoll()) && !hasWarned) {
-            hasWarned = true;
-            Background.log(Level.WARNING, "still waiting for a lock: " + failure().detail());
-        }
+        warn();
+    }
+
+    private boolean haveAllFailed() {
+        // A learned address that doesn't respond says nothing about the cluster.
+        return failures.keySet().containsAll(nodes.members.configured) && open.stream().noneMatch(Attempt::mayHaveArrived);
     }
 
     /** Returns whether a failure came from a node that works, or only waits for an election. New handshakes would add to its load. */

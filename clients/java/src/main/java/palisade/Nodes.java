@@ -19,6 +19,7 @@ final class Nodes {
     final Members members;
     final Threads threads = new Threads();
     final Standby standby = new Standby(this);
+    final Outage outage = new Outage();
     volatile boolean isClosed;
     /** The token base in the last successful response, or 0. */
     volatile long tokenBase;

@@ -145,7 +145,8 @@ final class Outbox {
     /** Sends a batch, and returns the step that applies its result. */
     private Consumer<Settlement> exchange(Request request) throws InterruptedException {
         Moment started = Moment.now();
-        var call = new Call(session.nodes, request, Call.Persistence.WHILE_REACHABLE, failure -> session.failure = failure);
+        var call = new Call(session.nodes, request, Call.Persistence.WHILE_REACHABLE, failure -> session.failure = failure)
+                .warningFor(session::findWaiter);
         try {
             Response response = call.sendUntil(() -> started.ageMillis() >= Palisade.CALL_MILLIS_MAX).orElse(null);
             return response == null ? settlement -> settlement.timeOut(call.failure()) : settlement -> settlement.apply(response);

@@ -265,7 +265,7 @@ public final class Palisade implements AutoCloseable {
     /** A scheduler doesn't repeat a tick, so a job with a timeout waits through an outage. */
     private Session sendJob(Acquisition acquisition) {
         acquisition.isPatient = true;
-        acquisition.warnsOfOutage = true;
+        acquisition.isJob = true;
         return send(acquisition);
     }
 

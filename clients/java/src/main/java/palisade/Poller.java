@@ -186,6 +186,7 @@ final class Poller {
         var request = Request.of("poll", Json.write(fields), session.ttlMillis, kind);
         try {
             Optional<Response> result = new Call(session.nodes, request, Call.Persistence.WHILE_ACCEPTED, error -> session.failure = error)
+                    .warningFor(session::findWaiter)
                     .sendUntil(() -> session.isOver);
             return result.isPresent() && handle(result.get());
         } catch (PalisadeException error) {

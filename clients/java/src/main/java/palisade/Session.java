@@ -6,6 +6,7 @@ import java.util.HashSet;
 import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.Set;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
@@ -138,6 +139,11 @@ final class Session {
 
     synchronized boolean hasWaiters() {
         return !waiters.isEmpty();
+    }
+
+    /** Describes a request whose caller is still waiting, if there is one. */
+    synchronized Optional<String> findWaiter() {
+        return acquisitions.values().stream().filter(each -> !each.decided.isDone()).findFirst().map(Acquisition::describe);
     }
 
     /** Ends the session in this client. Its lost locks aren't released, so that they expire with their lock-delay. */

@@ -87,9 +87,8 @@ final class Settlement {
         Action action = decide(result, acquisition, item);
         if (action == Action.REPEAT) {
             acquisition.isPatient |= flags.contains(Flag.TIMED_OUT);
-            if (acquisition.warnsOfOutage && result == common) {
-                acquisition.warnsOfOutage = false;
-                Background.log(Level.WARNING, "the job " + acquisition.name + " is waiting for the cluster: " + result.error().detail());
+            if (result == common && !acquisition.decided.isDone()) {
+                session.nodes.outage.report(acquisition.describe(), result.error());
             }
             session.failure = result.error();
         } else if (action == Action.RESTART) {

@@ -6,6 +6,8 @@ import static org.junit.Assert.assertTrue;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.Callable;
+import java.util.concurrent.Future;
+import java.util.concurrent.FutureTask;
 
 /** Inspects the cluster that clients/java/check starts for the integration tests, whose names end in IT. */
 final class TestCluster {
@@ -36,6 +38,13 @@ final class TestCluster {
             assertTrue("timed out waiting until " + what, started.ageMillis() < WAIT_MILLIS_MAX);
             Thread.sleep(50);
         }
+    }
+
+    /** Makes a call in another thread. Canceling the result interrupts that thread. */
+    static <T> Future<T> start(Callable<T> call) {
+        var task = new FutureTask<>(call);
+        Background.daemon(task).start();
+        return task;
     }
 
     private static Response call(String operation, Map<String, Object> fields) throws InterruptedException {

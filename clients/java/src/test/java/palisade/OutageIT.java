@@ -1,0 +1,83 @@
+package palisade;
+
+import static org.junit.Assert.assertEquals;
+import static org.junit.Assert.assertFalse;
+import static org.junit.Assert.assertThrows;
+import static org.junit.Assert.assertTrue;
+import static palisade.TestCluster.start;
+
+import java.io.IOException;
+import java.time.Duration;
+import java.util.List;
+import java.util.concurrent.Future;
+import org.junit.After;
+import org.junit.Before;
+import org.junit.Rule;
+import org.junit.Test;
+import org.junit.rules.Timeout;
+
+/** Checks that no caller waits for an unreachable cluster in silence. */
+public class OutageIT {
+    @Rule
+    public final Timeout timeout = Timeout.seconds(120);
+
+    @Rule
+    public final RelayedNode cluster = new RelayedNode();
+
+    private Warnings warnings;
+    private Palisade client;
+
+    @Before
+    public void connect() throws IOException {
+        warnings = new Warnings(cluster.relay.endpoint());
+        client = cluster.connect(Duration.ofMinutes(10));
+    }
+
+    @After
+    public void close() {
+        client.close();
+        warnings.close();
+    }
+
+    @Test
+    public void waitersShareOneWarningForEachOutage() throws Exception {
+        for (int outage = 1; outage <= 2; outage++) {
+            cluster.relay.set(Relay.State.SILENT);
+            List<Future<Lock>> waiters = List.of(start(() -> client.lock("outage/a")), start(() -> client.lock("outage/b")));
+            String warning = warnings.await(outage);
+            assertTrue(warning, warning.matches("the request for outage/. is waiting for the cluster: .*"));
+            assertFalse(waiters.get(0).isDone() || waiters.get(1).isDone());
+            cluster.relay.set(Relay.State.FORWARDING);
+            for (Future<Lock> waiter : waiters) {
+                waiter.get().close();
+            }
+            assertEquals(outage, warnings.all().size());
+        }
+    }
+
+    @Test
+    public void queuedWaiterIsWarnedWhenTheClusterFallsSilent() throws Exception {
+        try (Lock lock = cluster.direct.lock("outage/queued"); Palisade waiter = cluster.connect(Duration.ofSeconds(10))) {
+            start(() -> waiter.lock(lock.name()));
+            TestCluster.await("the waiter has a second connection for its poll", () -> cluster.relay.countConnections() > 1);
+            cluster.relay.set(Relay.State.SILENT);
+            assertTrue(warnings.await(1).startsWith("the request for outage/queued is waiting for the cluster"));
+            cluster.relay.set(Relay.State.FORWARDING);
+        }
+    }
+
+    @Test
+    public void jobKeepsItsOwnWarning() throws Exception {
+        cluster.relay.set(Relay.State.RESETTING);
+        Future<Boolean> job = start(() -> client.once("outage/job", "1", Duration.ofMinutes(2), LockOptions.defaults(), Run::check));
+        assertTrue(warnings.await(1).startsWith("the job outage/job is waiting for the cluster"));
+        cluster.relay.set(Relay.State.FORWARDING);
+        assertTrue(job.get());
+    }
+
+    @Test
+    public void refusedConnectionsStillFailANewCall() {
+        cluster.relay.close();
+        assertEquals("UNAVAILABLE", assertThrows(PalisadeException.class, () -> client.lock("outage/refused")).name());
+    }
+}

@@ -40,11 +40,13 @@ final class Attempt {
 
     /** Returns the node's response, or throws {@code TLS_FAILED} or {@code UNAVAILABLE}. */
     Response send() {
+        nodes.attempts.incrementAndGet();
         try {
             Optional<Response> response = sendOnIdleConnection();
             if (response.isPresent()) {
                 return response.get();
             }
+            nodes.makeRoom();
             Connection fresh = connectToAnyAddress();
             fresh.start(nodes.reloadTls());
             return exchange(fresh);
@@ -56,6 +58,7 @@ final class Attempt {
             throw explain(error);
         } finally {
             cancel();
+            nodes.attempts.decrementAndGet();
         }
     }
 

@@ -5,8 +5,9 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.StringJoiner;
+import java.util.function.ToLongFunction;
 
-/** The requests of one call of {@code batch}. An acquisition is in at most one of the lists. */
+/** The requests of one call of {@code batch}. Only a set can be in two of the lists: its repeat may accompany its start. */
 record Batch(List<Acquisition> releases, List<Acquisition> starts, List<Acquisition> acquires) {
     static Batch empty() {
         return new Batch(new ArrayList<>(), new ArrayList<>(), new ArrayList<>());
@@ -26,17 +27,17 @@ record Batch(List<Acquisition> releases, List<Acquisition> starts, List<Acquisit
             fields.putAll(Map.of("ttl_ms", session.ttlMillis, "client", session.clientName));
         }
         // Older nodes refuse the field `start`, even if it is empty.
-        String start = starts.isEmpty() ? "" : ",\"start\":" + writeTokens(starts);
-        String body = "{\"acquire\":" + acquire + ",\"release\":" + writeTokens(releases) + start + "," + Json.write(fields).substring(1);
+        String start = starts.isEmpty() ? "" : ",\"start\":" + writeTokens(starts, each -> each.grant.number("token"));
+        String release = writeTokens(releases, Acquisition::tokenForRelease);
+        String body = "{\"acquire\":" + acquire + ",\"release\":" + release + start + "," + Json.write(fields).substring(1);
         boolean mayQueue = acquires.stream().anyMatch(each -> each.waits);
         return Request.of("batch", body, session.ttlMillis, mayQueue ? Request.Kind.MAY_QUEUE : Request.Kind.IMMEDIATE);
     }
 
-    private static String writeTokens(List<Acquisition> acquisitions) {
+    private static String writeTokens(List<Acquisition> acquisitions, ToLongFunction<Acquisition> tokenOf) {
         var list = new StringJoiner(",", "[", "]");
         for (Acquisition each : acquisitions) {
-            long token = each.grant == null ? 0 : each.grant.number("token");
-            list.add("{\"number\":" + each.number + ",\"token\":" + token + "}");
+            list.add("{\"number\":" + each.number + ",\"token\":" + tokenOf.applyAsLong(each) + "}");
         }
         return list.toString();
     }

@@ -32,7 +32,7 @@ final class Forgotten {
     }
 
     private void forget(Session session, Hold hold) {
-        if (!hold.isLive()) {
+        if (!hold.awaitsClose(session)) {
             return;
         }
         String problem = "the lock " + hold.acquisition.name + " became garbage without `close`";

@@ -2,6 +2,8 @@ package palisade;
 
 import java.lang.ref.Reference;
 import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.Objects;
 
 /**
@@ -9,6 +11,8 @@ import java.util.Objects;
  *
  * <p>All threads may use it. It isn't a {@link java.util.concurrent.locks.Lock}, because that interface has no token and can't
  * report a loss.
+ *
+ * <p>The locks of a {@link LockSet} are lost and released together, so closing one of them closes them all.
  */
 public final class Lock extends Held implements AutoCloseable {
     /** The program may exit right after {@link #close}, so a warning gets a moment to appear. */
@@ -17,21 +21,37 @@ public final class Lock extends Held implements AutoCloseable {
     final Session session;
     final Acquisition acquisition;
     final Hold hold;
+    /** All locks of the request, in its order. Through this list, each of them keeps the hold from counting as forgotten. */
+    final List<Lock> all;
+    /** The position of this lock in that list. */
+    private final int part;
     private final long token;
     private final int slot;
 
+    /** Creates the first lock of a request, together with any others. */
     Lock(Session session, Acquisition acquisition) {
+        this(session, acquisition, new ArrayList<>(1));
+        while (all.size() < acquisition.names.size()) {
+            new Lock(session, acquisition, all);
+        }
+    }
+
+    /** Creates the next lock of a request, and adds it to {@code all}. */
+    private Lock(Session session, Acquisition acquisition, List<Lock> all) {
         this.session = session;
         this.acquisition = acquisition;
-        hold = new Hold(this, acquisition, session.forgotten.queue);
-        token = acquisition.grant.number("token");
-        slot = (int) acquisition.grant.number("slot");
+        this.all = all;
+        part = all.size();
+        hold = part == 0 ? new Hold(this, acquisition, session.forgotten.queue) : all.get(0).hold;
+        token = acquisition.grantOf(part).number("token");
+        slot = (int) acquisition.grantOf(part).number("slot");
+        all.add(this);
     }
 
     /** Returns the name of the lock. */
     @Override
     public String name() {
-        return acquisition.name;
+        return acquisition.isSet() ? acquisition.names.get(part) : acquisition.name;
     }
 
     /** Returns the fencing token. Send it with every write, and let your storage reject tokens below the highest one so far. */
@@ -54,7 +74,7 @@ public final class Lock extends Held implements AutoCloseable {
     @Override
     public String sequencer() {
         noteUseOfToken();
-        return acquisition.grant.text("sequencer");
+        return acquisition.grantOf(part).text("sequencer");
     }
 
     @Override
@@ -82,7 +102,7 @@ public final class Lock extends Held implements AutoCloseable {
     public void check() {
         synchronized (session) {
             if (!isHeld()) {
-                throw new LockLostException(name(), Objects.requireNonNullElse(hold.lostReason, "it was released"));
+                throw new LockLostException(acquisition.name, Objects.requireNonNullElse(hold.lostReason, "it was released"));
             }
         }
     }
@@ -119,7 +139,8 @@ public final class Lock extends Held implements AutoCloseable {
 
     @Override
     boolean isShared() {
-        return Json.parse(acquisition.json).text("mode").equals("shared");
+        Json request = Json.parse(acquisition.json);
+        return (acquisition.isSet() ? request.list("locks", Json.class).get(part) : request).text("mode").equals("shared");
     }
 
     @Override
@@ -147,21 +168,24 @@ public final class Lock extends Held implements AutoCloseable {
     void close(long millis) {
         Moment started = Moment.now();
         String reason;
+        boolean releases;
         synchronized (session) {
             if (hold.isClosed) {
                 return;
             }
             reason = isHeld() ? null : hold.lostReason;
+            releases = hold.awaitsClose(session);
             hold.isClosed = true;
             // The application may have given up on a write that can still arrive. The lock-delay gives that write time to
             // finish, and the release of a lost lock would skip the lock-delay.
-            if (reason == null) {
+            if (releases) {
                 session.release(acquisition);
             }
             Reference.reachabilityFence(this);
         }
-        if (reason == null) {
-            reason = Background.await(acquisition.released, millis);
+        if (releases) {
+            String lateReason = Background.await(acquisition.released, millis);
+            reason = reason == null ? lateReason : reason;
         }
         if (session.poller.pauseReport != null) {
             session.poller.pauseReport.await(millis - started.ageMillis());
@@ -170,7 +194,7 @@ public final class Lock extends Held implements AutoCloseable {
             Background.await(acquisition.warning, Math.min(WARNING_MILLIS_MAX, millis - started.ageMillis()));
         }
         if (reason != null) {
-            throw new LockLostException(name(), reason);
+            throw new LockLostException(acquisition.name, reason);
         }
     }
 

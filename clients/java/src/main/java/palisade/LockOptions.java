@@ -2,18 +2,21 @@ package palisade;
 
 import java.time.Duration;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.TimeUnit;
 
-/** The options of one lock. Instances are immutable: each method returns a changed copy. */
+/** The options of one request. Instances are immutable: each method returns a changed copy. */
 public final class LockOptions {
-    private static final LockOptions DEFAULTS = new LockOptions(Map.of());
+    private static final LockOptions DEFAULTS = new LockOptions(Map.of(), List.of());
 
     /** The options as fields of the request. The cluster checks their ranges. */
     final Map<String, Object> fields;
+    final List<String> sharedLocks;
 
-    private LockOptions(Map<String, Object> fields) {
+    private LockOptions(Map<String, Object> fields, List<String> sharedLocks) {
         this.fields = Map.copyOf(fields);
+        this.sharedLocks = sharedLocks;
     }
 
     /** Returns the options of an exclusive lock with the cluster's lock-delay and without metadata. */
@@ -32,6 +35,11 @@ public final class LockOptions {
     /** Allows other shared holders at the same time. They all have the same token. */
     public LockOptions shared() {
         return with("mode", "shared");
+    }
+
+    /** Adds these locks in shared mode to a {@link Palisade#lockAll} call. They replace those of an earlier call of this method. */
+    public LockOptions sharedLocks(String... names) {
+        return new LockOptions(fields, List.of(names));
     }
 
     /** Publishes up to 4 KiB about the holder, such as its address. Others read it with {@link Palisade#holder}. */
@@ -64,6 +72,6 @@ public final class LockOptions {
     private LockOptions with(String field, Object value) {
         var changed = new HashMap<>(fields);
         changed.put(field, value);
-        return new LockOptions(changed);
+        return new LockOptions(changed, sharedLocks);
     }
 }

@@ -13,6 +13,8 @@ import java.util.concurrent.atomic.AtomicInteger;
 final class Nodes {
     /** The maximum number of idle connections, for all nodes together. */
     private static final int IDLE_CONNECTIONS_MAX = 6;
+    /** Idle connections make way for new ones at this total, because an attempt can only reuse one to its own node. */
+    private static final int CONNECTIONS_MAX = 10;
     /** A connection that was idle for longer isn't reused, because a firewall may have silently dropped it. */
     private static final long IDLE_MILLIS_MAX = 60_000;
 
@@ -20,6 +22,8 @@ final class Nodes {
     final Threads threads = new Threads();
     final Standby standby = new Standby(this);
     final Outage outage = new Outage();
+    /** The number of running attempts, each of which needs a connection. */
+    final AtomicInteger attempts = new AtomicInteger();
     volatile boolean isClosed;
     /** The token base in the last successful response, or 0. */
     volatile long tokenBase;
@@ -96,6 +100,13 @@ final class Nodes {
     synchronized void keepIdle(Connection connection) {
         idle.addFirst(connection);
         if (isClosed || idle.size() > IDLE_CONNECTIONS_MAX) {
+            idle.removeLast().close();
+        }
+    }
+
+    /** Closes the least recently used idle connections until each running attempt can have its own within the limit. */
+    synchronized void makeRoom() {
+        while (!idle.isEmpty() && idle.size() + attempts.get() > CONNECTIONS_MAX) {
             idle.removeLast().close();
         }
     }

@@ -133,7 +133,9 @@ final class Outbox {
         int characters = 0;
         while (!acquires.isEmpty() && batch.size() < limit && batch.acquires().size() < ACQUIRES_MAX && characters < BATCH_CHARACTERS_MAX) {
             Acquisition acquisition = acquires.remove();
-            if (session.isActive(acquisition) && acquisition.grant == null) {
+            // The request of a set is also repeated after its grant, and several polls may have asked for that.
+            boolean isDue = acquisition.isSet() ? !batch.acquires().contains(acquisition) : acquisition.grant == null;
+            if (isDue && session.isActive(acquisition)) {
                 acquisition.wasSent = true;
                 characters += acquisition.json.length();
                 batch.acquires().add(acquisition);

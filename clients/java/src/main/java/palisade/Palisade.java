@@ -6,7 +6,7 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
-import java.util.HashMap;
+import java.util.Collection;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -14,6 +14,7 @@ import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Semaphore;
+import java.util.stream.Stream;
 
 /**
  * A client of a Palisade cluster. Create one for your program, and share it between threads.
@@ -31,6 +32,7 @@ import java.util.concurrent.Semaphore;
 public final class Palisade implements AutoCloseable {
     /** Limits the calls of {@link #holder} and the unbatched checks that are under way, and with them the connections. */
     private static final int READS_MAX = 2;
+    private static final Duration DEFAULT_TTL = Duration.ofSeconds(10);
     /** The timeout of calls that don't wait in a lock's queue. */
     static final long CALL_MILLIS_MAX = 10_000;
     /** How long closing the client, or shutting down the JVM, waits for canceled waiters to leave their queues. */
@@ -41,6 +43,7 @@ public final class Palisade implements AutoCloseable {
     private final List<String> endpoints;
     private final Nodes nodes;
     private final CheckQueue checks;
+    private final Observers observers;
     private final long ttlMillis;
     private final String clientName;
     private final Semaphore reads = new Semaphore(READS_MAX, true);
@@ -61,6 +64,7 @@ public final class Palisade implements AutoCloseable {
         nodes = new Nodes(context, endpoints);
         ttlMillis = builder.ttl.toMillis();
         checks = new CheckQueue(nodes, ttlMillis, () -> isClosed);
+        observers = new Observers(nodes, ttlMillis);
         clientName = builder.clientName.isEmpty() ? findHostName() + ":" + ProcessHandle.current().pid() : builder.clientName;
     }
 
@@ -87,7 +91,7 @@ public final class Palisade implements AutoCloseable {
      */
     public Lock lock(String name, LockOptions options) throws InterruptedException {
         JobLock.refuseOwn(endpoints, name);
-        return prepare(name, FOREVER_MILLIS, options).run(this::send).orElseThrow();
+        return Wait.forLock(name, FOREVER_MILLIS, options).run(this::send).orElseThrow();
     }
 
     /** Acquires an exclusive lock if it is free, as {@link #tryLock(String, Duration, LockOptions)} does with a timeout of zero. */
@@ -112,7 +116,41 @@ public final class Palisade implements AutoCloseable {
         if (toMillis(timeout) > 0) {
             JobLock.refuseOwn(endpoints, name);
         }
-        return prepare(name, toMillis(timeout), options).run(this::send);
+        return Wait.forLock(name, toMillis(timeout), options).run(this::send);
+    }
+
+    /** Waits for several exclusive locks, as {@link #lockAll(Collection, LockOptions)} does. */
+    public LockSet lockAll(Collection<String> names) throws InterruptedException {
+        return lockAll(names, LockOptions.defaults());
+    }
+
+    /**
+     * Waits for up to 64 different locks, as {@link #lock(String, LockOptions)} does for one. The request holds none of them until it
+     * gets them all, so requests in opposite orders can't deadlock. This needs nodes of 0.5.0 or newer.
+     *
+     * @param options these apply to every lock, and can add {@link LockOptions#sharedLocks}; a capacity isn't allowed
+     */
+    public LockSet lockAll(Collection<String> names, LockOptions options) throws InterruptedException {
+        return tryLockAll(names, Duration.ofMillis(FOREVER_MILLIS), options).orElseThrow();
+    }
+
+    /** Acquires several exclusive locks if all of them are free. */
+    public Optional<LockSet> tryLockAll(Collection<String> names) throws InterruptedException {
+        return tryLockAll(names, Duration.ZERO);
+    }
+
+    /** Waits for several exclusive locks, as {@link #tryLockAll(Collection, Duration, LockOptions)} does. */
+    public Optional<LockSet> tryLockAll(Collection<String> names, Duration timeout) throws InterruptedException {
+        return tryLockAll(names, timeout, LockOptions.defaults());
+    }
+
+    /** Works like {@link #lockAll(Collection, LockOptions)}, with the timeout of {@link #tryLock(String, Duration, LockOptions)}. */
+    public Optional<LockSet> tryLockAll(Collection<String> names, Duration timeout, LockOptions options) throws InterruptedException {
+        List<String> listed = Stream.concat(List.copyOf(names).stream(), options.sharedLocks.stream()).toList();
+        if (toMillis(timeout) > 0) {
+            listed.forEach(name -> JobLock.refuseOwn(endpoints, name));
+        }
+        return Wait.forSet(listed, toMillis(timeout), options).run(this::send).map(LockSet::new);
     }
 
     /** Runs a job once for a key, as {@link #once(String, String, Duration, LockOptions, Job)} does without a timeout. */
@@ -148,7 +186,7 @@ public final class Palisade implements AutoCloseable {
         if (options.fields.containsKey("mode") || !options.fields.getOrDefault("capacity", 1).equals(1)) {
             throw PalisadeException.badArgument("`once` needs an exclusive lock with one slot; remove `shared` and `capacity`");
         }
-        Wait wait = prepare(name, toMillis(timeout), OnceRecord.labeled(options, key));
+        Wait wait = Wait.forLock(name, toMillis(timeout), OnceRecord.labeled(options, key));
         JobLock pending = JobLock.findOwn(endpoints, name);
         if (pending != null && pending.has(key)) {
             return false;
@@ -170,8 +208,13 @@ public final class Palisade implements AutoCloseable {
         return read("get_lock", Json.write(Map.of("lock", name)), CALL_MILLIS_MAX).object("lock").list("slots", Json.class).stream()
                 .filter(slot -> slot.has("held"))
                 .flatMap(slot -> slot.object("held").list("holders", Json.class).stream())
-                .map(holder -> new Holder(holder.number("token"), holder.text("client"), holder.text("metadata")))
+                .map(Holder::of)
                 .findFirst();
+    }
+
+    /** Starts to follow the holder of a lock. All observers of a client share one connection. This needs nodes of 0.5.0 or newer. */
+    public HolderObserver observe(String name) {
+        return observers.add(Objects.requireNonNull(name, "name"));
     }
 
     /**
@@ -227,7 +270,7 @@ public final class Palisade implements AutoCloseable {
     }
 
     /**
-     * Ends all waits with the error {@code CANCELLED}, and ends the client's connections and threads.
+     * Ends all waits and observers with the error {@code CANCELLED}, and ends the client's connections and threads.
      *
      * <p>Locks that you haven't closed are lost. They expire instead of being released, because your work may still be running.
      */
@@ -236,6 +279,7 @@ public final class Palisade implements AutoCloseable {
         synchronized (sessions) {
             isClosed = true;
         }
+        observers.close();
         for (Session session : sessions) {
             synchronized (session) {
                 session.leaveQueues();
@@ -251,15 +295,6 @@ public final class Palisade implements AutoCloseable {
 
     private static long toMillis(Duration timeout) {
         return Math.max(0, Math.min(MILLISECONDS.convert(timeout), FOREVER_MILLIS));
-    }
-
-    private static Wait prepare(String name, long timeoutMillis, LockOptions options) throws InterruptedException {
-        if (Thread.interrupted()) {
-            throw new InterruptedException();
-        }
-        var fields = new HashMap<>(options.fields);
-        fields.putAll(Map.of("lock", Objects.requireNonNull(name, "name"), "wait", timeoutMillis > 0));
-        return new Wait(name, Json.write(fields), timeoutMillis, options.holdMaxMillis(), Moment.now());
     }
 
     /** A scheduler doesn't repeat a tick, so a job with a timeout waits through an outage. */
@@ -304,7 +339,7 @@ public final class Palisade implements AutoCloseable {
     public static final class Builder {
         private String context = "";
         private List<String> endpoints = List.of();
-        private Duration ttl = Duration.ofSeconds(10);
+        private Duration ttl = DEFAULT_TTL;
         private String clientName = "";
 
         private Builder() {}

@@ -120,7 +120,8 @@ final class Poller {
         // A response that arrives after the end of the local lease must not bring the locks back.
         check();
         Json body = response.body();
-        if (body.has("active") && body.number("index") > activeAt) {
+        boolean hasNewActive = body.has("active") && body.number("index") > activeAt;
+        if (hasNewActive) {
             active = new HashSet<>(body.object("active").list("numbers", Long.class));
             activeAt = body.number("index");
             List.copyOf(session.acquisitions.values()).forEach(this::loseIfGone);
@@ -131,11 +132,17 @@ final class Poller {
                 acquisition.isAfterRelease = true;
             }
         }
-        body.list("granted", Json.class).forEach(session::update);
+        // Only a poll has an index of its own.
+        if (body.has("index")) {
+            session.sets.repeatAfterPoll(hasNewActive);
+            body.list("granted", Json.class).forEach(this::applyPolledGrant);
+        } else {
+            session.sets.applyBatch(body.list("granted", Json.class), activeAt);
+        }
         body.list("queued", Json.class).forEach(session::update);
         for (long number : body.list("also_granted", Long.class)) {
             Acquisition acquisition = session.acquisitions.get(number);
-            if (acquisition != null && acquisition.grant == null) {
+            if (acquisition != null && (acquisition.grant == null || acquisition.isSet())) {
                 session.outbox.acquire(acquisition);
             }
         }
@@ -145,6 +152,16 @@ final class Poller {
             session.failure = null;
         }
         session.deliver();
+    }
+
+    /** A poll reports only one lock of a set, so repeating the request fetches them all. */
+    private void applyPolledGrant(Json grant) {
+        Acquisition acquisition = session.acquisitions.get(grant.number("number"));
+        if (acquisition != null && acquisition.isSet()) {
+            session.outbox.acquire(acquisition);
+        } else {
+            session.update(grant);
+        }
     }
 
     private void renew() throws InterruptedException {

@@ -42,6 +42,7 @@ record Response(Moment sent, int status, Json body) {
                         && body.list("results", Json.class).stream().noneMatch(result -> CheckResult.of(result).message().isEmpty());
                 case Standby.OPERATION -> body.has("principal");
                 case SlowNodeDetector.OPERATION -> body.has("principals");
+                case Observers.OPERATION -> body.has("index") && body.has("changed");
                 case Report.OPERATION -> true;
                 default -> body.has("granted") || body.has("lock") || body.has("revision");
             };
@@ -86,7 +87,7 @@ record Response(Moment sent, int status, Json body) {
     }
 
     PalisadeException error() {
-        boolean isTooOld = body.text("title").equals("UNKNOWN_CALL");
+        boolean isTooOld = body.text("title").equals(PalisadeException.UNKNOWN_CALL);
         String advice = isTooOld ? "This client needs newer nodes, so upgrade the nodes first." : body.text("advice");
         return new PalisadeException(body.text("title"), body.text("detail"), advice);
     }

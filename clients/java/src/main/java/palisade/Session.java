@@ -33,6 +33,7 @@ final class Session {
     final Outbox outbox = new Outbox(this);
     final Poller poller = new Poller(this);
     final ExitHook exitHook = new ExitHook(this);
+    final LockSets sets = new LockSets(this);
     final Forgotten forgotten = new Forgotten();
     /** All that wait or hold, by number. */
     final Map<Long, Acquisition> acquisitions = new HashMap<>();
@@ -170,21 +171,24 @@ final class Session {
         return unanswered.isEmpty() ? lastNumber + 1 : unanswered.iterator().next().number;
     }
 
-    /** Returns whether this thread holds the lock itself, but only once for each hold, so that a loop can't fill the log. */
-    synchronized boolean findsOwnHoldFirst(Acquisition request) {
+    /** Returns a requested lock that this thread holds itself, but only once for each hold, so that a loop can't fill the log. */
+    synchronized Optional<String> findOwnHoldFirst(Acquisition request) {
         if (holds == 0) {
-            return false;
+            return Optional.empty();
         }
         for (Acquisition own : acquisitions.values()) {
             // The request itself may have been granted since its caller last looked.
-            boolean isEarlierRequest = own != request && own.caller == request.caller && own.name.equals(request.name);
-            if (isEarlierRequest && own.hold != null && own.hold.isLive()) {
-                boolean isFirst = !own.wasRequestedAgain;
-                own.wasRequestedAgain = true;
-                return isFirst;
+            boolean isEarlierRequest = own != request && own.caller == request.caller;
+            if (isEarlierRequest && !own.wasRequestedAgain && own.hold != null && own.hold.awaitsClose(this)) {
+                for (String name : own.locks()) {
+                    if (request.locks().contains(name)) {
+                        own.wasRequestedAgain = true;
+                        return Optional.of(name);
+                    }
+                }
             }
         }
-        return false;
+        return Optional.empty();
     }
 
     /** Ends the holds that have passed their holdMax, and those that the application has forgotten. */
@@ -298,6 +302,7 @@ final class Session {
         waiters.remove(acquisition);
         unanswered.remove(acquisition);
         limited.remove(acquisition);
+        sets.remove(acquisition);
         holds -= acquisition.hold == null ? 0 : 1;
         used = Moment.now();
     }

@@ -75,7 +75,8 @@ final class Settlement {
         }
         for (Acquisition acquisition : batch.acquires()) {
             Item wait = acquisition.isPatient ? Item.PATIENT : Item.WAIT;
-            Action action = settleRequest(acquisition, acquisition.waits ? wait : Item.TRY);
+            boolean isRepeat = acquisition.isSet() && acquisition.hold != null;
+            Action action = isRepeat ? settleRepeat(acquisition) : settleRequest(acquisition, acquisition.waits ? wait : Item.TRY);
             if (action == Action.REPEAT || action == Action.SPLIT) {
                 retry.acquires().add(acquisition);
             }
@@ -96,7 +97,18 @@ final class Settlement {
         } else if (action == Action.FAIL && Response.classify(result.status(), result.error().name()) == Response.Kind.BUSY) {
             session.end(acquisition, Decision.BUSY);
         } else if (action == Action.FAIL) {
-            session.fail(acquisition, result.error());
+            session.fail(acquisition, LockSetRequest.explain(result.error(), acquisition));
+        }
+        return action;
+    }
+
+    /** Settles the request with which a set that its caller already has checks its locks. */
+    private Action settleRepeat(Acquisition acquisition) {
+        Result result = failures.getOrDefault(acquisition.number, common);
+        Action action = decide(result, acquisition, Item.TRY);
+        acquisition.needsRepeat = action == Action.FAIL;
+        if (action == Action.RESTART) {
+            session.sets.losePartly(acquisition, describe(result.error()));
         }
         return action;
     }

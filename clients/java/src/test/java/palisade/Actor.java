@@ -22,6 +22,7 @@ import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.Predicate;
 
 /**
  * Lets the conformance suite control the Java client. It reads one JSON command per line from stdin, and prints each answer as
@@ -31,6 +32,7 @@ final class Actor {
     private final PrintStream output = new PrintStream(System.out, true, UTF_8);
     private final Map<Long, Thread> calls = new ConcurrentHashMap<>();
     private final Map<Long, Lock> locks = new ConcurrentHashMap<>();
+    private final Map<Long, LockSet> sets = new ConcurrentHashMap<>();
     /** Each running job waits for its `finish` call. */
     private final Map<Long, CompletableFuture<Json>> jobs = new ConcurrentHashMap<>();
     private volatile Palisade client;
@@ -80,10 +82,14 @@ final class Actor {
                 thread.interrupt();
                 return thread;
             });
-            case "check" -> locks.get(call.number("lock")).check();
-            case "unlock" -> locks.get(call.number("lock")).close();
+            case "check" -> findLock(call).check();
+            case "unlock" -> findLock(call).close();
+            case "observe" -> observe(call);
             case "lock" -> {
                 return lock(call);
+            }
+            case "lock_all" -> {
+                return lockAll(call);
             }
             case "once" -> {
                 Duration timeout = Duration.ofMillis(call.has("timeout_ms") ? call.number("timeout_ms") : Long.MAX_VALUE);
@@ -100,12 +106,10 @@ final class Actor {
                 return flood(call);
             }
             case "sequencer" -> {
-                return Map.of("sequencer", locks.get(call.number("lock")).sequencer());
+                return Map.of("sequencer", findLock(call).sequencer());
             }
             case "holder" -> {
-                return Collections.singletonMap("holder", client.holder(call.text("name"))
-                        .map(holder -> Map.of("token", holder.token(), "client", holder.client(), "metadata", holder.metadata()))
-                        .orElse(null));
+                return Collections.singletonMap("holder", describe(client.holder(call.text("name"))));
             }
             default -> throw new IllegalArgumentException("unknown call: " + call);
         }
@@ -122,6 +126,44 @@ final class Actor {
         Lock lock = acquired.get();
         keep(call, lock);
         return Map.of("token", lock.token(), "slot", lock.slot(), "sequencer", lock.sequencer());
+    }
+
+    private Map<String, ?> lockAll(Json call) throws InterruptedException {
+        List<Json> parts = call.list("locks", Json.class);
+        Predicate<Json> isShared = part -> Boolean.TRUE.equals(part.fields().get("shared"));
+        List<String> names = parts.stream().filter(isShared.negate()).map(part -> part.text("name")).toList();
+        String[] shared = parts.stream().filter(isShared).map(part -> part.text("name")).toArray(String[]::new);
+        LockOptions options = readOptions(call).sharedLocks(shared);
+        Optional<LockSet> acquired = call.has("timeout_ms")
+                ? client.tryLockAll(names, Duration.ofMillis(call.number("timeout_ms")), options)
+                : Optional.of(client.lockAll(names, options));
+        if (acquired.isEmpty()) {
+            return Map.of("error", "timeout", "message", "");
+        }
+        List<Lock> all = acquired.get().locks();
+        sets.put(call.number("id"), acquired.get());
+        keep(call, all.get(all.size() - 1));
+        return Map.of("locks", all.stream()
+                .map(lock -> Map.of("name", lock.name(), "token", lock.token(), "sequencer", lock.sequencer()))
+                .toList());
+    }
+
+    private Lock findLock(Json call) {
+        return call.has("name") ? sets.get(call.number("lock")).get(call.text("name")) : locks.get(call.number("lock"));
+    }
+
+    private void observe(Json call) throws InterruptedException {
+        try (HolderObserver observer = client.observe(call.text("name"))) {
+            while (true) {
+                var event = new HashMap<String, Object>(Map.of("event", "holder", "observer", call.number("id")));
+                event.put("holder", describe(observer.next()));
+                output.println(Json.write(event));
+            }
+        }
+    }
+
+    private static Map<String, ?> describe(Optional<Holder> found) {
+        return found.map(holder -> Map.of("token", holder.token(), "client", holder.client(), "metadata", holder.metadata())).orElse(null);
     }
 
     private Map<String, ?> flood(Json call) throws InterruptedException, IOException {

@@ -1,6 +1,7 @@
 package palisade;
 
 import static org.junit.Assert.assertEquals;
+import static org.junit.Assert.assertTrue;
 
 import java.io.BufferedReader;
 import java.io.IOException;
@@ -19,10 +20,15 @@ final class Child implements AutoCloseable {
     }
 
     Child(Class<?> main, Map<String, String> variables, String... options) throws IOException {
+        this(main, List.of(), variables, options);
+    }
+
+    Child(Class<?> main, List<String> arguments, Map<String, String> variables, String... options) throws IOException {
         var command = new ArrayList<>(List.of(Path.of(System.getProperty("java.home"), "bin", "java").toString(),
                 "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-cp", System.getProperty("java.class.path")));
         command.addAll(List.of(options));
         command.add(main.getName());
+        command.addAll(arguments);
         var builder = new ProcessBuilder(command).redirectError(ProcessBuilder.Redirect.INHERIT);
         builder.environment().putAll(variables);
         process = builder.start();
@@ -31,6 +37,11 @@ final class Child implements AutoCloseable {
 
     void expect(String line) throws IOException {
         assertEquals(line, output.readLine());
+    }
+
+    /** Skips lines until one starts with this text. */
+    void awaitLine(String start) {
+        assertTrue("the program has ended before it printed: " + start, output.lines().anyMatch(line -> line.startsWith(start)));
     }
 
     /** Sends SIGTERM. Unlike {@link Process#destroy}, it keeps the pipes open. */

@@ -10,6 +10,7 @@ import java.sql.DriverManager;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.FutureTask;
+import java.util.concurrent.LinkedBlockingQueue;
 import org.junit.After;
 import org.junit.Rule;
 import org.junit.Test;
@@ -88,6 +89,26 @@ public class ExamplesIT {
             TestCluster.await("it leads again", () -> TestCluster.readLock(name).number("token") > first);
         } finally {
             leader.cancel(true);
+        }
+    }
+
+    @Test
+    public void followerNamesTheLeader() throws Exception {
+        try (Palisade other = Palisade.connect(); Lock lock = other.lock("examples/leader", LockOptions.defaults().metadata("other"))) {
+            var lines = new LinkedBlockingQueue<String>();
+            System.setOut(new PrintStream(OutputStream.nullOutputStream()) {
+                @Override
+                public void println(String line) {
+                    lines.add(line);
+                }
+            });
+            var follower = start("Leader", "10.0.0.8:8080");
+            try {
+                TestCluster.await("it names the leader", () -> lines.contains("following other"));
+            } finally {
+                follower.cancel(true);
+            }
+            TestCluster.awaitQueue(lock.name(), 0);
         }
     }
 

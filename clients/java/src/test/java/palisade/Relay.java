@@ -9,17 +9,17 @@ import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 
 /** Forwards TCP connections to a server, and simulates outages of the network in between. */
-final class Relay implements AutoCloseable {
+final class Relay {
     enum State { FORWARDING, SILENT, RESETTING }
 
-    private final ServerSocket listener = new ServerSocket(0, 50, InetAddress.getLoopbackAddress());
     private final Set<Socket> clients = ConcurrentHashMap.newKeySet();
     private final Endpoint target;
+    private ServerSocket listener;
     private volatile State state = State.FORWARDING;
 
     Relay(Endpoint target) throws IOException {
         this.target = target;
-        Background.daemon(this::accept).start();
+        listen(0);
     }
 
     String endpoint() {
@@ -38,23 +38,34 @@ final class Relay implements AutoCloseable {
         }
     }
 
-    @Override
-    public void close() {
+    /** Closes all connections, and refuses new ones. */
+    void stopListening() {
         closeQuietly(listener);
         set(State.RESETTING);
     }
 
-    private void accept() {
+    void listenAgain() throws IOException {
+        set(State.FORWARDING);
+        listen(listener.getLocalPort());
+    }
+
+    private void listen(int port) throws IOException {
+        var opened = new ServerSocket(port, 50, InetAddress.getLoopbackAddress());
+        listener = opened;
+        Background.daemon(() -> accept(opened)).start();
+    }
+
+    private void accept(ServerSocket opened) {
         try {
             while (true) {
-                Socket client = listener.accept();
+                Socket client = opened.accept();
                 clients.add(client);
                 var server = new Socket(target.host(), target.port());
                 Background.daemon(() -> copy(client, server)).start();
                 Background.daemon(() -> copy(server, client)).start();
             }
         } catch (IOException closed) {
-            // The test is over.
+            // The relay has stopped listening.
         }
     }
 

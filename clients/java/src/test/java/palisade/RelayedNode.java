@@ -35,7 +35,7 @@ final class RelayedNode extends TemporaryFolder {
     @Override
     protected void after() {
         direct.close();
-        relay.close();
+        relay.stopListening();
         process.destroyForcibly().onExit().join();
         super.after();
     }

@@ -40,11 +40,13 @@ final class Attempt {
 
     /** Returns the node's response, or throws {@code TLS_FAILED} or {@code UNAVAILABLE}. */
     Response send() {
+        nodes.attempts.incrementAndGet();
         try {
             Optional<Response> response = sendOnIdleConnection();
             if (response.isPresent()) {
                 return response.get();
             }
+            nodes.makeRoom();
             Connection fresh = connectToAnyAddress();
             fresh.start(nodes.reloadTls());
             return exchange(fresh);
@@ -56,6 +58,7 @@ final class Attempt {
             throw explain(error);
         } finally {
             cancel();
+            nodes.attempts.decrementAndGet();
         }
     }
 
@@ -114,7 +117,7 @@ final class Attempt {
         List<InetAddress> addresses = found.addresses();
         for (int tried = 0; ; tried++) {
             boolean isLast = tried + 1 == addresses.size();
-            var fresh = new Connection(endpoint, request, found.isCurrent() ? 0 : tokenBase);
+            var fresh = new Connection(endpoint, request, found.isConfirmed(nodes.usesTls()) ? 0 : tokenBase);
             use(fresh);
             try {
                 fresh.connect(addresses.get(Math.floorMod(first + tried, addresses.size())), isLast && found.isCurrent());

@@ -97,20 +97,40 @@ def mysql(port=None, server_id=1):
 
     With a port, it also listens on 127.0.0.1. A replica needs another ID than its primary.
     """
+    with mysql_folder() as folder, mysql_server(folder, port, server_id) as socket:
+        yield socket
+
+
+def _mysql_options(folder):
+    user = ["--user=root"] if os.geteuid() == 0 else []
+    # A server that starts deletes the temporary tables in its tmpdir, also those of other servers.
+    return ["--no-defaults", f"--datadir={folder}/data", f"--tmpdir={folder}", *user]
+
+
+@contextlib.contextmanager
+def mysql_folder():
+    """Yields a temporary folder with the initial data of a server."""
     with tempfile.TemporaryDirectory(dir=memory_folder() or "/tmp") as folder:
-        socket = f"{folder}/socket"
-        user = ["--user=root"] if os.geteuid() == 0 else []
-        # A server that starts deletes the temporary tables in its tmpdir, also those of other servers.
-        common = ["--no-defaults", f"--datadir={folder}/data", f"--tmpdir={folder}", *user]
         if program := os.environ.get("PALISADE_MYSQLD"):
-            create, own = [program, *common, "--initialize-insecure"], ["--mysqlx=OFF"]
+            create = [program, *_mysql_options(folder), "--initialize-insecure"]
         else:
-            program = shutil.which("mariadbd") or "/usr/sbin/mariadbd"
-            create = ["mariadb-install-db", *common, "--auth-root-authentication-method=normal", "--skip-test-db"]
-            own = ["--log-bin=binlog", "--sync-binlog=1"]
+            create = ["mariadb-install-db", *_mysql_options(folder), "--auth-root-authentication-method=normal", "--skip-test-db"]
         created = subprocess.run(create, capture_output=True, text=True)
         assert created.returncode == 0, created.stdout + created.stderr
-        network = [f"--port={port}", "--bind-address=127.0.0.1"] if port else ["--skip-networking"]
-        command = [program, *common, *own, *network, f"--server-id={server_id}", f"--socket={socket}", f"--pid-file={folder}/pid"]
-        with _running(command, ["test", "-S", socket], signal.SIGKILL, f"{folder}/log"):
-            yield socket
+        yield folder
+
+
+@contextlib.contextmanager
+def mysql_server(folder, port=None, server_id=1, options=(), stop=signal.SIGKILL):
+    """Runs a server in a folder from `mysql_folder`, and yields the path of its socket. To restart it, stop it with SIGTERM."""
+    socket = f"{folder}/socket"
+    if program := os.environ.get("PALISADE_MYSQLD"):
+        own = ["--mysqlx=OFF"]
+    else:
+        program = shutil.which("mariadbd") or "/usr/sbin/mariadbd"
+        own = ["--log-bin=binlog", "--sync-binlog=1"]
+    network = [f"--port={port}", "--bind-address=127.0.0.1"] if port else ["--skip-networking"]
+    identity = [f"--server-id={server_id}", f"--socket={socket}", f"--pid-file={folder}/pid"]
+    command = [program, *_mysql_options(folder), *own, *network, *identity, *options]
+    with _running(command, ["test", "-S", socket], stop, f"{folder}/log"):
+        yield socket

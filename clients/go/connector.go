@@ -153,6 +153,12 @@ func Raw(ctx context.Context, conn *sql.Conn, work func(driverConn any) error) e
 		if !c.gate.isFenced(ctx) {
 			c.gate.Expose(ctx)
 		}
-		return c.gate.run(ctx, unknownWork, func() error { return work(c.base.Conn) })
+		return c.gate.run(ctx, unknownWork, func() error {
+			// A discarded connection may still have a token, or an open transaction.
+			if c.base.isBroken {
+				return driver.ErrBadConn
+			}
+			return work(c.base.Conn)
+		})
 	})
 }

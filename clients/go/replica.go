@@ -5,6 +5,7 @@ package palisade
 import (
 	"context"
 	"errors"
+	"regexp"
 	"strings"
 
 	"palisade.example/palisade/internal/bridge"
@@ -39,14 +40,26 @@ func (g *guard) inspect(ctx context.Context, conn bridge.Link) (accessMode, erro
 	return accessMode(mode), err
 }
 
+// isReadOnlyServer also recognizes the readers of Aurora, which set only innodb_read_only.
 func isReadOnlyServer(ctx context.Context, conn bridge.Link) bool {
-	setting, err := conn.QueryText(ctx, "SELECT @@global.read_only")
-	return err == nil && setting != "0" && setting != "OFF"
+	settings, err := conn.QueryText(ctx, "SELECT concat(@@global.read_only, ' ', @@global.innodb_read_only)")
+	if err != nil {
+		return false
+	}
+	for _, setting := range strings.Fields(settings) {
+		if setting != "0" && setting != "OFF" {
+			return true
+		}
+	}
+	return false
 }
 
-// explainReplica replaces the error of MySQL for a check or commit under read_only. A check writes, even if the program only reads.
+// readOnlyError matches the errors of MySQL under read_only (1290), and under innodb_read_only.
+var readOnlyError = regexp.MustCompile(`(?s)\b(1290|1036|1836|1874)\b.*read.only`)
+
+// explainReplica replaces the error of MySQL for a check or commit on a replica. A check writes, even if the program only reads.
 func (s store) explainReplica(err error) error {
-	if s == mysql && err != nil && strings.Contains(err.Error(), "1290") && strings.Contains(err.Error(), "read-only") {
+	if s == mysql && err != nil && readOnlyError.MatchString(err.Error()) {
 		return errReplica
 	}
 	return err
@@ -72,7 +85,7 @@ func (g *gate) requireNoStandby(ctx context.Context) error {
 	return err
 }
 
-// readsOnReplica reports whether MySQL's transaction is READ ONLY on a server with read_only, where even a check would fail.
+// readsOnReplica reports whether MySQL's transaction is READ ONLY on a replica, where even a check would fail.
 // The setting can be switched off at any moment, so only the mode of the transaction proves that it can't write.
 func (g *gate) readsOnReplica(ctx context.Context) bool {
 	if g.store == mysql && g.tx.seemsReadOnly && !g.tx.readsOnReplica {

@@ -6,7 +6,6 @@ package palisade
 import (
 	"context"
 	"fmt"
-	"log"
 	"runtime"
 	"strconv"
 	"time"
@@ -48,7 +47,7 @@ func (s *session) shouldCloseLocked() bool {
 }
 
 func (s *session) send() {
-	limits := limits{hedgeDelay: renewHedgeDelay(s.ttl), timeout: callTimeout, onFailure: s.noteFailure}
+	limits := limits{hedgeDelay: renewHedgeDelay(s.ttl), timeout: callTimeout, onFailure: s.noteFailure, waiter: s.describeWaiter}
 	for {
 		// The callers that the last response has woken may have their next requests ready.
 		runtime.Gosched()
@@ -98,7 +97,7 @@ func (s *session) takeLocked() (batch requests) {
 		}
 	}
 	for size := 0; len(s.acquires) > 0 && len(batch.acquires) < acquiresMax && batch.count() < s.batchLimit && size < batchBytesMax; {
-		if a := pop(&s.acquires); s.isActiveLocked(a) && a.grant == nil {
+		if a := pop(&s.acquires); s.isActiveLocked(a) && a.needsResponse(batch) {
 			a.wasSent = true
 			size += len(a.request)
 			batch.acquires = append(batch.acquires, a)
@@ -129,7 +128,7 @@ func (s *session) writeLocked(batch requests) []byte {
 	body = append(body, `],"release":[`...)
 	for _, a := range batch.releases {
 		body = appendItem(body, a.number)
-		if a.wasDelivered() {
+		if a.wasDelivered() && a.hasCommonToken() {
 			body = appendToken(body, a)
 		}
 		body = append(body, '}')
@@ -158,7 +157,7 @@ func appendItem(list []byte, number int64) []byte {
 }
 
 func appendToken(item []byte, a *acquisition) []byte {
-	return strconv.AppendInt(append(item, `,"token":`...), a.grant.Token, 10)
+	return strconv.AppendInt(append(item, `,"token":`...), a.parts[0].grant.Token, 10)
 }
 
 // A settlement applies the outcome of one batch to its requests.
@@ -209,10 +208,9 @@ func (s *session) applyBatchLocked(reply *response) map[int64]*Error {
 	if reply.SafeMs > 0 {
 		s.isOpen, s.lease, s.failure = true, reply.lease(), nil
 	}
-	for _, states := range [][]grant{reply.Granted, reply.Queued} {
-		for index := range states {
-			s.updateLocked(&states[index])
-		}
+	s.applyGrantsLocked(reply.Granted)
+	for index := range reply.Queued {
+		s.updateLocked(reply.Queued[index : index+1])
 	}
 	failures := make(map[int64]*Error, len(reply.Failed))
 	for index, failed := range reply.Failed {
@@ -241,16 +239,19 @@ func (s *session) settleAcquireLocked(a *acquisition, result *settlement, again 
 		*again = append(*again, a)
 	case actRepeat:
 		a.isPatient = a.isPatient || own.isWholeCall
-		if a.warnsOfOutage && own.isWholeCall {
-			a.warnsOfOutage = false
-			go log.Printf("palisade: the job %s is waiting for the cluster: %s", a.name, own.failure.describe())
+		if own.isWholeCall && s.isActiveLocked(a) && !a.wasDelivered() {
+			s.cluster.warnOfOutage(a.describeWaiter(), own.failure)
 		}
 		s.failure = own.failure
 		result.mustPause = true
 		*again = append(*again, a)
 	case actFail, actRestart:
-		// The caller starts again if the error matches ErrLost.
-		s.failLocked(a, own.failure)
+		if a.wasDelivered() {
+			s.failRepeatLocked(a, own.failure)
+		} else {
+			// The caller starts again if the error matches ErrLost.
+			s.failLocked(a, own.failure)
+		}
 	}
 	return decision
 }

@@ -22,7 +22,8 @@ import (
 )
 
 const (
-	defaultTTL = 10 * time.Second
+	defaultTTL     = 10 * time.Second
+	ttlMin, ttlMax = 2 * time.Second, 24 * time.Hour
 	// callTimeout limits the calls that don't wait in a queue. It leaves time for several elections of a Raft leader.
 	callTimeout = 15 * time.Second
 	// cleanupWait is how long a failed lock call waits for the request that takes it out of the queue. Without this
@@ -50,11 +51,12 @@ type Config struct {
 
 // A Client acquires locks in one cluster. It is safe for concurrent use, so a program needs only one.
 type Client struct {
-	cluster *cluster
-	ttl     time.Duration
-	name    string
-	reads   chan struct{}
-	checks  *checkQueue
+	cluster   *cluster
+	ttl       time.Duration
+	name      string
+	reads     chan struct{}
+	checks    *checkQueue
+	observers *observerPoll
 	// endpoints are those at the start. They show whether two clients have the same cluster.
 	endpoints []string
 
@@ -68,7 +70,7 @@ func Connect(config Config) (*Client, error) {
 	if config.TTL == 0 {
 		config.TTL = defaultTTL
 	}
-	if config.TTL < 2*time.Second || config.TTL > 24*time.Hour {
+	if config.TTL < ttlMin || config.TTL > ttlMax {
 		return nil, badArgument("the TTL must be between 2 s and 24 h, but is %v", config.TTL)
 	}
 	if config.ClientName == "" {
@@ -83,6 +85,7 @@ func Connect(config Config) (*Client, error) {
 	return &Client{
 		cluster: cluster, ttl: config.TTL, name: config.ClientName, reads: make(chan struct{}, readsMax),
 		checks: newCheckQueue(cluster, config.TTL), endpoints: settings.endpoints,
+		observers: &observerPoll{cluster: cluster, ttl: config.TTL, observers: map[*observer]bool{}},
 	}, nil
 }
 
@@ -98,13 +101,18 @@ type lockRequest struct {
 	Metadata    string `json:"metadata,omitempty"`
 	LockDelayMs *int64 `json:"lock_delay_ms,omitempty"`
 	HoldMaxMs   *int64 `json:"hold_max_ms,omitempty"`
+	// Locks replaces Lock in a multi-lock request, and is otherwise nil.
+	Locks []requestedLock `json:"locks,omitempty"`
+	// sharedNames has the names from SharedLocks.
+	sharedNames []string
 	// handoverTimeout is only for OwnShards, and isn't sent.
 	handoverTimeout time.Duration
 	// isPatient is set by Once. A scheduler doesn't repeat a tick, so a job with a timeout waits through an outage.
 	isPatient bool
+	isJob     bool
 }
 
-// An Option changes the request of [Client.Lock], [Client.TryLock], [Client.Once] or [Client.OwnShards].
+// An Option changes the request of [Client.Lock], [Client.TryLock], [Client.LockAll], [Client.Once] or [Client.OwnShards].
 type Option func(*lockRequest)
 
 // Capacity makes the lock a semaphore with this number of slots. All its users must give the same number.
@@ -122,7 +130,8 @@ func LockDelay(delay time.Duration) Option {
 	return func(r *lockRequest) { r.LockDelayMs = &milliseconds }
 }
 
-// Lock waits for a lock, and then renews it until you call [Lock.Unlock]. Locks aren't reentrant.
+// Lock waits for a lock, and then renews it until you call [Lock.Unlock]. Locks aren't reentrant, so the client logs a
+// warning if a goroutine waits for its own lock for 1 s. It also logs one if the cluster is silent for 3 s.
 //
 // ctx limits only the wait. If it ends first, Lock leaves the queue and returns an error that wraps ctx.Err().
 // But if the cluster hasn't responded by the deadline, it gets 2 s more. If it stays silent, the result is an [Error] that says why.
@@ -135,15 +144,27 @@ func (c *Client) TryLock(ctx context.Context, name string, options ...Option) (*
 	return c.acquire(ctx, lockRequest{Lock: name}, options)
 }
 
-// acquire requests the lock. If the request or its session ends before the grant, it starts again.
+// acquire requests one lock.
 func (c *Client) acquire(ctx context.Context, request lockRequest, options []Option) (*Lock, error) {
 	for _, option := range options {
 		option(&request)
 	}
+	if err := request.requireOneLock(); err != nil {
+		return nil, err
+	}
+	h, err := c.awaitHandle(ctx, request)
+	if err != nil {
+		return nil, err
+	}
+	return &Lock{handle: h}, nil
+}
+
+// awaitHandle sends a request, and waits for its grant. If the request or its session ends before that, it starts again.
+func (c *Client) awaitHandle(ctx context.Context, request lockRequest) (*handle, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	if run := c.ownPendingRun(request.Lock); run != nil && request.Wait {
+	if run := c.ownPendingRun(&request); run != nil && request.Wait {
 		return nil, run.stillPending()
 	}
 	holdMax, err := request.holdMax()
@@ -153,22 +174,39 @@ func (c *Client) acquire(ctx context.Context, request lockRequest, options []Opt
 	limit := limitOfCall(ctx, request)
 	for isRepeated := false; ; isRepeated = true {
 		a := &acquisition{
-			name: request.Lock, request: toJSON(request), waits: request.Wait, holdMax: holdMax,
-			isPatient: isRepeated || request.isPatient, warnsOfOutage: request.isPatient,
-			isShared: request.Mode == "shared", decided: make(chan error, 1), released: make(chan error, 1),
+			name: request.describe(), parts: request.newParts(), isSet: request.Locks != nil, request: request.encode(),
+			waits: request.Wait, holdMax: holdMax, isPatient: isRepeated || request.isPatient, isJob: request.isJob,
+			slots: request.slots(), caller: identifyCaller(), decided: make(chan error, 1), released: make(chan error, 1),
 		}
 		s, err := c.add(a)
 		if err != nil {
 			return nil, err
 		}
 		if err = awaitDecision(ctx, s, a, limit); err == nil {
-			return newLock(s, a), nil
+			return newHandle(s, a), nil
 		}
 		if !errors.Is(err, ErrLost) {
 			awaitCleanup(a, limit)
 			return nil, err
 		}
 	}
+}
+
+// includes reports whether the request asks for this lock.
+func (r *lockRequest) includes(name string) bool {
+	for _, each := range r.Locks {
+		if each.Lock == name {
+			return true
+		}
+	}
+	return r.Lock == name
+}
+
+func (r *lockRequest) slots() int {
+	if r.Capacity == nil || *r.Capacity < 1 {
+		return 1
+	}
+	return *r.Capacity
 }
 
 // limitOfCall returns when a call must end, even if no node has responded. It is zero if the call has no limit.
@@ -215,8 +253,14 @@ func awaitDecision(ctx context.Context, s *session, a *acquisition, limit time.T
 		defer timer.Stop()
 		unanswered = timer.C
 	}
+	selfWait := time.NewTimer(selfWaitWarning)
+	defer selfWait.Stop()
 	for done := ctx.Done(); ; {
 		select {
+		case <-selfWait.C:
+			if isQueued := s.warnOfSelfWait(a); !isQueued {
+				selfWait.Reset(selfWaitWarning)
+			}
 		case err := <-a.decided:
 			return err
 		case <-unanswered:

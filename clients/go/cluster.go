@@ -60,18 +60,22 @@ type limits struct {
 	timeout time.Duration
 	// outlastsOutages lets the call continue while no node is reachable.
 	outlastsOutages bool
-	// isPoll is set for a call that waits at the node.
-	isPoll bool
+	// isPoll is set for a call that uses the connections of the long polls, and waitsAtNode if the node may delay its response.
+	isPoll, waitsAtNode bool
 	// grace is how long the other copies may continue after the call. Canceling them would close their connections.
 	grace time.Duration
 	// onFailure is called with the error of each failed copy. It can be nil.
 	onFailure func(*Error)
+	// waiter names a caller that waits for this call, for the warning of an outage. It returns "" if there is none, and can be nil.
+	waiter func() string
 }
 
 // A cluster chooses the nodes for each call.
 type cluster struct {
 	transport *transport
 	knownID   atomic.Pointer[string]
+	// hasWarnedOfOutage is set from that warning until the next successful call.
+	hasWarnedOfOutage atomic.Bool
 }
 
 // newCluster returns a cluster that closes its connections once no client and no session uses it.
@@ -139,8 +143,12 @@ func (c *cluster) hedge(parent context.Context, limits limits, try func(context.
 	}
 	timer := time.NewTimer(send())
 	defer func() { timer.Stop() }()
+	silence := c.watchSilence(limits)
+	defer silence.stop()
 	for pause := time.Duration(0); ; {
 		select {
+		case <-silence.ticks():
+			silence.onTick(&attempts)
 		case <-ctx.Done():
 			return nil, attempts.interrupted(limits.timeout)
 		case <-timer.C:
@@ -156,6 +164,7 @@ func (c *cluster) hedge(parent context.Context, limits limits, try func(context.
 					members.learn(result.reply.Addresses)
 				}
 				members.prefetch()
+				c.hasWarnedOfOutage.Store(false)
 				return result.reply, nil
 			}
 			// The context may be meant for a proxy, and not for the nodes behind it.
@@ -172,6 +181,7 @@ func (c *cluster) hedge(parent context.Context, limits limits, try func(context.
 			if err := attempts.fail(result, limits); err != nil {
 				return nil, err
 			}
+			silence.onFailure(&attempts)
 			timer.Stop()
 			timer = time.NewTimer(pause)
 		}

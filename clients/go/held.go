@@ -84,14 +84,15 @@ func (c *cluster) id(ctx context.Context) (string, error) {
 func (l *Lock) facts() holdFacts {
 	nodes := l.session.cluster
 	return holdFacts{
-		Lock: l.Name(), Sequencer: l.Sequencer(), Slot: l.Slot(), Token: l.Token(), isShared: l.acquisition.isShared,
-		isAfterRelease: l.acquisition.grant.isAfterRelease, client: l.session.client, nodes: func() (*cluster, error) { return nodes, nil },
+		Lock: l.Name(), Sequencer: l.Sequencer(), Slot: l.Slot(), Token: l.Token(), isShared: l.part().isShared,
+		isAfterRelease: l.part().grant.isAfterRelease, client: l.session.client, nodes: func() (*cluster, error) { return nodes, nil },
 	}
 }
 
-func (l *Lock) state() *holdState { return &l.fenced }
+func (l *Lock) state() *holdState { return &l.fenced[l.index] }
 
 // lose lets the lock expire. If the session has other locks, it would be renewed with them forever, so it is released instead.
+// The locks of a LockSet stay until Unlock, because the work may still be using the other ones.
 func (l *Lock) lose(stale *StaleTokenError) {
 	s := l.session
 	s.mutex.Lock()
@@ -100,6 +101,9 @@ func (l *Lock) lose(stale *StaleTokenError) {
 		return
 	}
 	l.acquisition.end(stale)
+	if len(l.acquisition.parts) > 1 {
+		return
+	}
 	if len(s.acquisitions) > 1 {
 		s.releaseLocked(l.acquisition)
 		return

@@ -11,6 +11,8 @@ import (
 const (
 	shortestHoldMax = time.Second
 	longestHoldMax  = 30 * 24 * time.Hour
+	// driftPercent is how much faster the cluster's clock may be.
+	driftPercent = 1
 )
 
 // HoldMax limits the time of the hold, to between 1 s and 30 days. After that the lock is lost, and the next holder waits for
@@ -32,10 +34,10 @@ func (r *lockRequest) holdMax() (time.Duration, error) {
 	return limit, nil
 }
 
-// beginHoldTime is called before each sending of the start. The cluster may count from the first one, and its clock may be 1% faster.
+// beginHoldTime is called before each sending of the start. The cluster may count from the first one.
 func (a *acquisition) beginHoldTime() {
 	if a.holdTime.safe == 0 {
-		a.holdTime = lease{sent: now(), safe: a.holdMax - a.holdMax/100}
+		a.holdTime = lease{sent: now(), safe: a.holdMax - a.holdMax/100*driftPercent}
 	}
 }
 
@@ -69,29 +71,29 @@ func (s *session) checkHoldLocked(a *acquisition, at instant) {
 }
 
 // finalize runs when nobody can call Unlock any more.
-func (l *Lock) finalize() {
-	if warning := l.drop(); warning != "" {
+func (h *handle) finalize() {
+	if warning := h.drop(); warning != "" {
 		// A blocked output must not stop the finalizers of the program.
-		go log.Printf("palisade: %v became garbage without Unlock, %s", l, warning)
+		go log.Printf("palisade: %v became garbage without Unlock, %s", h.acquisition, warning)
 	}
 }
 
 // drop ends the hold of a forgotten lock, and returns what has happened to it.
-func (l *Lock) drop() string {
-	s := l.session
+func (h *handle) drop() string {
+	s := h.session
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
 	switch {
-	case l.acquisition.ended != nil:
+	case !s.isActiveLocked(h.acquisition):
 		return ""
-	case l.isReliedOn.Load():
+	case h.isReliedOn.Load() && h.acquisition.ended == nil:
 		return "and stays held, because its token or its channel may still be in use"
 	case len(s.acquisitions) == 1:
 		s.abandonLocked(Error{Name: lockLost, Detail: "it became garbage"})
 		return "so it expires"
 	default:
-		l.acquisition.end(ErrUnlocked)
-		s.releaseLocked(l.acquisition)
+		h.acquisition.end(ErrUnlocked)
+		s.releaseLocked(h.acquisition)
 		return "so it is released"
 	}
 }

@@ -15,46 +15,56 @@ import (
 //
 // If a held Lock becomes garbage, the client logs a warning. It also ends the hold, unless you have called Token, Sequencer or Done.
 type Lock struct {
+	*handle
+	// index selects a part of the acquisition.
+	index int
+}
+
+// A handle is the caller's side of an acquisition, which all its Locks share. The session doesn't point to it, so it becomes garbage
+// with the last of them.
+type handle struct {
 	session     *session
 	acquisition *acquisition
 	unlocking   sync.Once
 	// isReliedOn is set once the caller has a value with which it can work on without the Lock.
 	isReliedOn atomic.Bool
-	fenced     holdState
+	// fenced has an element for each part.
+	fenced []holdState
 }
 
-// newLock returns the caller's handle. The session doesn't point to it, so it can become garbage.
-func newLock(s *session, a *acquisition) *Lock {
-	lock := &Lock{session: s, acquisition: a}
-	runtime.SetFinalizer(lock, (*Lock).finalize)
-	return lock
+func newHandle(s *session, a *acquisition) *handle {
+	h := &handle{session: s, acquisition: a, fenced: make([]holdState, len(a.parts))}
+	runtime.SetFinalizer(h, (*handle).finalize)
+	return h
 }
+
+func (l *Lock) part() *part { return &l.acquisition.parts[l.index] }
 
 // Name returns the name of the lock.
-func (l *Lock) Name() string { return l.acquisition.name }
+func (l *Lock) Name() string { return l.part().name }
 
 // Token returns the fencing token, which is higher than that of every earlier holder. Shared holders that overlap
 // in time have the same one.
 func (l *Lock) Token() int64 {
 	l.isReliedOn.Store(true)
-	return l.acquisition.grant.Token
+	return l.part().grant.Token
 }
 
 // Slot returns the slot of a semaphore, or 0 for an ordinary lock. Storage needs one high-water mark for each slot.
-func (l *Lock) Slot() int { return l.acquisition.grant.Slot }
+func (l *Lock) Slot() int { return l.part().grant.Slot }
 
 // Sequencer returns a signed JWT that proves the grant to other services. It is empty if the cluster has no key.
 // Call it for each request, because a rotation of the cluster key replaces it.
 func (l *Lock) Sequencer() string {
 	l.isReliedOn.Store(true)
-	if sequencer := l.acquisition.newSequencer.Load(); sequencer != nil {
+	if sequencer := l.part().newSequencer.Load(); sequencer != nil {
 		return *sequencer
 	}
-	return l.acquisition.grant.Sequencer
+	return l.part().grant.Sequencer
 }
 
 // String returns the name and the token. Without this method, printing a Lock would show its secret session key.
-func (l *Lock) String() string { return l.acquisition.String() }
+func (l *Lock) String() string { return l.part().String() }
 
 // Done returns a channel that is closed when the lock is lost or unlocked. [Lock.Err] then has the reason.
 func (l *Lock) Done() <-chan struct{} {
@@ -115,29 +125,35 @@ func (l *Lock) Remaining() time.Duration {
 // The error matches [ErrLost] if the lock was lost before. After any other error, the client keeps trying, or the lock expires.
 // Unlock also succeeds if you called it in time and the cluster answers that the session has expired since.
 // A lost lock isn't released: your last writes may still be on their way, and a release would skip the lock-delay.
-// Further calls do nothing and return nil.
+// Further calls do nothing and return nil. For a lock of a [LockSet], Unlock is the same as [LockSet.Unlock].
 func (l *Lock) Unlock() (err error) {
 	l.unlocking.Do(func() {
-		runtime.SetFinalizer(l, nil)
-		if err = l.beginRelease(); err == nil {
+		runtime.SetFinalizer(l.handle, nil)
+		isReleasing, loss := l.beginRelease()
+		if isReleasing {
 			err = l.awaitRelease()
 		} else {
 			l.session.awaitPauseReport()
+		}
+		if loss != nil {
+			err = loss
 		}
 	})
 	return err
 }
 
-// beginRelease returns the reason if the lock is lost.
-func (l *Lock) beginRelease() error {
+// beginRelease returns the reason if the lock is lost. It still releases the remaining locks of a LockSet then.
+func (l *Lock) beginRelease() (isReleasing bool, loss error) {
 	l.session.mutex.Lock()
 	defer l.session.mutex.Unlock()
-	if l.checkLocked(); l.acquisition.ended != nil {
-		return l.acquisition.ended
+	l.checkLocked()
+	loss = l.acquisition.ended
+	if !l.session.isActiveLocked(l.acquisition) {
+		return false, loss
 	}
 	l.acquisition.end(ErrUnlocked)
 	l.session.releaseLocked(l.acquisition)
-	return nil
+	return true, loss
 }
 
 func (l *Lock) awaitRelease() error {
@@ -146,10 +162,12 @@ func (l *Lock) awaitRelease() error {
 	select {
 	case err := <-l.acquisition.released:
 		if errors.Is(err, ErrLost) {
-			l.fenced.lateLoss.Store(&err)
+			for index := range l.fenced {
+				l.fenced[index].lateLoss.Store(&err)
+			}
 		}
 		return err
 	case <-timer.C:
-		return unreachable("no node acknowledged the release of %v within %v", l, callTimeout)
+		return unreachable("no node acknowledged the release of %v within %v", l.acquisition, callTimeout)
 	}
 }

@@ -59,15 +59,16 @@ func (c *Client) Once(ctx context.Context, name, key string, job func(context.Co
 	if err := checkOnce(key, options); err != nil {
 		return false, err
 	}
-	if run := c.ownPendingRun(name); run != nil && run.key == key {
+	if run := c.ownPendingRun(&lockRequest{Lock: name}); run != nil && run.key == key {
 		return false, nil
 	}
 	_, hasDeadline := ctx.Deadline()
-	lock, err := c.acquire(ctx, lockRequest{Lock: name, Wait: true, isPatient: hasDeadline}, append(options[:len(options):len(options)], labeled(key)))
+	request := lockRequest{Lock: name, Wait: true, isPatient: hasDeadline, isJob: true}
+	lock, err := c.acquire(ctx, request, append(options[:len(options):len(options)], labeled(key)))
 	if err != nil {
 		return false, err
 	}
-	lock.fenced.work = &openWork{}
+	lock.state().work = &openWork{}
 	isPending := false
 	defer func() {
 		if !isPending {

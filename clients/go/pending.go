@@ -105,11 +105,11 @@ func (g *gate) noteSavepoint(s statement) {
 // so it must not wait for the lock. The map is global, because a job may create a new client each time.
 var pendingRuns sync.Map
 
-// ownPendingRun returns nil unless a run of this goroutine keeps the lock for a commit.
-func (c *Client) ownPendingRun(name string) (own *Run) {
+// ownPendingRun returns nil unless a run of this goroutine keeps a requested lock for a commit.
+func (c *Client) ownPendingRun(request *lockRequest) (own *Run) {
 	pendingRuns.Range(func(key, caller any) bool {
 		run := key.(*Run)
-		if run.lock.Name() == name && areEqual(run.client.endpoints, c.endpoints) && run.Err() == nil && caller == goroutineID() {
+		if request.includes(run.lock.Name()) && areEqual(run.client.endpoints, c.endpoints) && run.Err() == nil && caller == goroutineID() {
 			own = run
 		}
 		return own == nil

@@ -80,7 +80,7 @@ func (s *session) renew() {
 	s.mutex.Lock()
 	remaining, pause := s.checkLocked(), s.pause
 	fields := fmt.Sprintf(`"pause_ms":%d,"remaining_ms":%d`, pause.Milliseconds(), remaining.Milliseconds())
-	limits := limits{hedgeDelay: renewHedgeDelay(s.ttl), outlastsOutages: true, onFailure: s.noteFailure}
+	limits := limits{hedgeDelay: renewHedgeDelay(s.ttl), outlastsOutages: true, onFailure: s.noteFailure, waiter: s.describeWaiter}
 	limits.grace = 2 * limits.hedgeDelay
 	isRenewed := s.pollLocked(fields, limits)
 	if isRenewed && s.pause == pause {
@@ -105,7 +105,7 @@ func (s *session) awaitGrantLocked(a *acquisition) {
 	go func() {
 		s.mutex.Lock()
 		defer s.mutex.Unlock()
-		limits := limits{hedgeDelay: pollHedgeDelay(s.ttl), outlastsOutages: true, isPoll: true}
+		limits := limits{hedgeDelay: pollHedgeDelay(s.ttl), outlastsOutages: true, isPoll: true, waitsAtNode: true, waiter: s.describeWaiter}
 		for len(s.waiters) > 0 {
 			s.pollLocked(fmt.Sprintf(`"wait_ms":%d`, pollWait(s.ttl).Milliseconds()), limits)
 		}
@@ -147,14 +147,16 @@ func (s *session) applyNewsLocked(reply *response) {
 		for _, a := range s.acquisitions {
 			if s.isGoneLocked(a) {
 				s.loseLocked(a, broken)
+			} else if a.isSet && a.isGranted() {
+				s.acquires = append(s.acquires, a)
 			}
 		}
 	}
 	for index := range reply.Granted {
-		s.updateLocked(&reply.Granted[index])
+		s.applyPolledGrantLocked(reply.Granted[index : index+1])
 	}
 	for _, number := range reply.AlsoGranted {
-		if a := s.acquisitions[number]; a != nil && a.grant == nil {
+		if a := s.acquisitions[number]; a != nil && (a.isSet || !a.isGranted()) {
 			s.acquires = append(s.acquires, a)
 		}
 	}
@@ -163,6 +165,8 @@ func (s *session) applyNewsLocked(reply *response) {
 	}
 	if reply.SafeMs > 0 {
 		s.lease, s.failure = s.lease.extended(reply.lease(), now()), nil
+		s.acquires = append(s.acquires, s.unconfirmed...)
+		s.unconfirmed = nil
 	}
 	s.deliverLocked()
 	s.flushLocked()

@@ -9,8 +9,8 @@ import (
 	"crypto/rand"
 	"encoding/hex"
 	"fmt"
+	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 )
 
@@ -21,26 +21,30 @@ const (
 	lingerTTLMax = time.Minute
 )
 
-// An acquisition is one request for a lock, from the call of Lock until the release. The session's mutex guards it.
+// An acquisition is one request for one or more locks, from the call of Lock until the release. The session's mutex guards it.
 type acquisition struct {
 	number int64
-	name   string
+	// name has the names of all parts, for messages.
+	name  string
+	parts []part
+	// isSet is set for a request of LockAll, even if it has only one part.
+	isSet bool
 	// request is the JSON of the request, without its number.
-	request  []byte
-	waits    bool
-	isShared bool
+	request []byte
+	waits   bool
 	// isPatient is set if the request may be in the queue, or has been. An outage doesn't end its wait.
 	isPatient bool
-	// warnsOfOutage is set until the warning is logged. A job with wrong endpoints would otherwise wait in silence.
-	warnsOfOutage bool
-	wasSent       bool
+	isJob     bool
+	wasSent   bool
+	// slots is the capacity of a semaphore, or 1.
+	slots int
+	// caller is the ID of the requesting goroutine, or empty. wasRequestedAgain is set once that has been warned of this hold.
+	caller            string
+	wasRequestedAgain bool
 	// timeout is set once the caller's deadline has passed. It is the result if the cluster says that the lock is busy.
 	timeout error
 	// index is a log entry at which the acquisition waited or held. It is 0 until the cluster has responded.
 	index int64
-	grant *grant
-	// newSequencer replaces that of the grant after a rotation of the cluster key. Readers don't have the mutex of the session.
-	newSequencer atomic.Pointer[string]
 	// holdMax is 0 if the hold has no limit. holdTime counts from the first sending of the start.
 	holdMax   time.Duration
 	holdTime  lease
@@ -54,18 +58,32 @@ type acquisition struct {
 	decided, released chan error
 }
 
-func (a *acquisition) String() string { return fmt.Sprintf("%s (token %d)", a.name, a.grant.Token) }
+func (a *acquisition) String() string {
+	texts := make([]string, len(a.parts))
+	for index := range a.parts {
+		texts[index] = a.parts[index].String()
+	}
+	return strings.Join(texts, ", ")
+}
 
 func (a *acquisition) wasDelivered() bool { return a.done != nil }
 
+// end keeps the first reason. A multi-lock request can stay in its session after it has ended for its caller.
 func (a *acquisition) end(reason error) {
-	a.ended = reason
-	close(a.done)
+	if a.ended == nil {
+		a.ended = reason
+		close(a.done)
+	}
+}
+
+func (a *acquisition) endAsLost(reason Error) {
+	reason.Detail = fmt.Sprintf("lost %v: %s", a, reason.Detail)
+	a.end(&reason)
 }
 
 func (a *acquisition) kind() requestKind {
 	switch {
-	case a.grant != nil || a.waits && a.isPatient:
+	case a.isGranted() || a.waits && a.isPatient:
 		return patientRequest
 	case a.waits:
 		return waitRequest
@@ -96,8 +114,10 @@ type session struct {
 	usedAt time.Time
 	// delayed has the grants that wait for a renewal, because too little of the lease is left.
 	delayed []*acquisition
-	isOpen  bool
-	lease   lease
+	// unconfirmed has the multi-lock requests whose repeat was refused. The next renewal sends them again.
+	unconfirmed []*acquisition
+	isOpen      bool
+	lease       lease
 	// failure is the last error of a node since the last renewal, or nil.
 	failure *Error
 	outbox
@@ -139,7 +159,7 @@ func (s *session) add(a *acquisition) (ok, wasBusy bool) {
 func (s *session) timeOut(a *acquisition, timeout error) {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
-	if a.timeout = timeout; a.index != 0 && a.grant == nil {
+	if a.timeout = timeout; a.index != 0 && !a.isGranted() {
 		s.failLocked(a, timeout)
 	}
 }
@@ -199,8 +219,7 @@ func (s *session) loseLocked(a *acquisition, reason Error) {
 		return
 	}
 	s.removeLocked(a)
-	reason.Detail = fmt.Sprintf("lost %v: %s", a, reason.Detail)
-	a.end(&reason)
+	a.endAsLost(reason)
 }
 
 // abandonLocked ends the session in this client. Its lost locks aren't released, so that they expire with their lock-delay.
@@ -211,27 +230,30 @@ func (s *session) abandonLocked(reason Error) {
 	}
 }
 
-// updateLocked applies what a response says about one acquisition. Responses can overtake each other.
-func (s *session) updateLocked(state *grant) {
-	a := s.acquisitions[state.Number]
-	if a != nil && a.grant != nil && state.Token != 0 {
-		a.newSequencer.Store(&state.Sequencer)
-	}
-	if a == nil || a.grant != nil {
+// updateLocked applies what a response says about one acquisition: that it is queued, or the grant of each part. Responses can
+// overtake each other.
+func (s *session) updateLocked(states []grant) {
+	a := s.acquisitions[states[0].Number]
+	isGrant := states[0].Token != 0
+	if a == nil {
 		return
 	}
-	a.index, a.isPatient = state.Index, true
+	if isGrant && len(states) != len(a.parts) {
+		s.failLocked(a, unreachable("the response has %d grants for %s", len(states), a.name))
+		return
+	}
+	if a.isGranted() {
+		for index := 0; isGrant && index < len(states); index++ {
+			a.parts[index].newSequencer.Store(&states[index].Sequencer)
+		}
+		return
+	}
+	a.index, a.isPatient = states[0].Index, true
 	switch {
 	case s.isGoneLocked(a):
 		s.loseLocked(a, broken)
-	case state.Token != 0:
-		a.grant = state
-		delete(s.waiters, a.number)
-		if a.holdMax > 0 {
-			s.starts = append(s.starts, a)
-		} else {
-			s.delayed = append(s.delayed, a)
-		}
+	case isGrant:
+		s.grantLocked(a, states)
 	case a.timeout != nil:
 		s.failLocked(a, a.timeout)
 	default:

@@ -55,6 +55,9 @@ func (c *Client) OwnShards(ctx context.Context, group string, count int, work fu
 	if request.Capacity != nil || request.Mode != "" || request.HoldMaxMs != nil {
 		return badArgument("shards can't have the options Capacity, Shared and HoldMax")
 	}
+	if err := request.requireOneLock(); err != nil {
+		return err
+	}
 	request.Capacity = &count
 	var lastRest rest
 	for hasJoined := false; ; {

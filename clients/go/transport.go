@@ -31,6 +31,7 @@ type response struct {
 	AlsoGranted     []int64 `json:"also_granted"`
 	AfterRelease    []int64 `json:"after_release"`
 	Failed          []requestFailure
+	Changed         []holderChange
 	Active          *struct{ Numbers []int64 }
 	SafeMs          int64 `json:"safe_ms"`
 	RenewMs         int64 `json:"renew_ms"`
@@ -46,8 +47,10 @@ type response struct {
 	raw rawResponse
 }
 
+// A requestFailure has the number of a request in a batch, or the name of an observed lock.
 type requestFailure struct {
 	Number int64
+	Lock   string
 	Status int
 	Error
 }
@@ -81,7 +84,7 @@ type grant struct {
 	isAfterRelease       bool
 }
 
-// markReleases relies on both lists having the same order.
+// markReleases relies on both lists having the same order. It marks only the first grant of a multi-lock request.
 func (r *response) markReleases() {
 	rest := r.AfterRelease
 	for index := range r.Granted {
@@ -94,7 +97,7 @@ func (r *response) markReleases() {
 
 func (r *response) isFromNode() bool {
 	hasChecked := r.Result != nil && r.Result.Message != "" || len(r.Results) > 0 && r.Results[0].Message != ""
-	return r.Granted != nil || r.Lock != nil || r.Revision != nil || r.ClusterID != "" || hasChecked
+	return r.Granted != nil || r.Changed != nil || r.Lock != nil || r.Revision != nil || r.ClusterID != "" || hasChecked
 }
 
 func (r *response) lease() lease {

@@ -27,6 +27,7 @@ type command struct {
 	LockDelay                        *time.Duration `json:"lock_delay_ms"`
 	Request                          checkRequest
 	File                             string
+	Locks                            []requestedLock
 	Workers                          int
 	Duration                         time.Duration `json:"duration_ms"`
 }
@@ -42,7 +43,8 @@ type message map[string]any
 
 var (
 	client *palisade.Client
-	// locks maps the ID of a lock command to its *palisade.Lock, and that of a once command to its *palisade.Run.
+	// locks maps the ID of a lock command to its *palisade.Lock, that of lock_all to its *palisade.LockSet, and that of once to
+	// its *palisade.Run.
 	locks sync.Map
 )
 
@@ -81,13 +83,22 @@ func main() {
 
 func perform(ctx context.Context, c command) (message, error) {
 	held, _ := locks.Load(c.Lock)
+	if set, isSet := held.(*palisade.LockSet); isSet && c.Name != "" {
+		held = set.Lock(c.Name)
+	}
 	switch c.Do {
 	case "lock":
 		return lock(ctx, c)
+	case "lock_all":
+		return lockAll(ctx, c)
+	case "observe":
+		return nil, client.Observe(ctx, c.Name, func(holder *palisade.Holder) {
+			printJSON(message{"event": "holder", "observer": c.ID, "holder": holder})
+		})
 	case "check":
 		return message{}, held.(interface{ Err() error }).Err()
 	case "unlock":
-		return message{}, held.(*palisade.Lock).Unlock()
+		return message{}, held.(interface{ Unlock() error }).Unlock()
 	case "sequencer":
 		return message{"sequencer": held.(*palisade.Lock).Sequencer()}, nil
 	case "check_sequencer":
@@ -157,6 +168,18 @@ func lock(ctx context.Context, c command) (message, error) {
 	if err != nil {
 		return nil, err
 	}
+	keep(c, held)
+	return message{"token": held.Token(), "slot": held.Slot(), "sequencer": held.Sequencer()}, nil
+}
+
+// A holding is a *palisade.Lock or a *palisade.LockSet.
+type holding interface {
+	Context(context.Context) context.Context
+	Err() error
+}
+
+// keep stores the result of a command for later commands, and reports its loss.
+func keep(c command, held holding) {
 	locks.Store(c.ID, held)
 	go func() {
 		<-held.Context(context.Background()).Done()
@@ -164,7 +187,6 @@ func lock(ctx context.Context, c command) (message, error) {
 			printJSON(message{"event": "lost", "lock": c.ID})
 		}
 	}()
-	return message{"token": held.Token(), "slot": held.Slot(), "sequencer": held.Sequencer()}, nil
 }
 
 func answer(c command, result message, err error) {

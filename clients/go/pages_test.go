@@ -99,6 +99,7 @@ func TestCodeOfThePagesRuns(t *testing.T) {
 	program := start(t, build(t, source))
 	program.waitForLine(t, "the leader is at 10.0.0.5:8080")
 	program.waitForLine(t, "verified token")
+	program.waitForLine(t, "is there a leader? false")
 	must(t, program.Wait())
 }
 
@@ -129,4 +130,23 @@ func TestLeaderQueuesAgainAndResigns(t *testing.T) {
 	holder, err := client.Holder(background, "scheduler/leader")
 	must(t, err)
 	expect(t, "the holder", holder, nil)
+}
+
+func TestLeaderFollowsAndLeadsAgainAfterAnOutage(t *testing.T) {
+	const election = "scheduler/leader"
+	client, program := connect(t), build(t, "./examples/leader")
+	other, front := hold(t, client, election, Metadata("10.0.0.9:8080")), newProxy(t, client)
+	t.Setenv("PALISADE_CONTEXT", "")
+	t.Setenv("PALISADE_ENDPOINTS", front.endpoint)
+	leader := start(t, program)
+	leader.waitForLine(t, "following 10.0.0.9:8080")
+	must(t, other.Unlock())
+	leader.waitForLine(t, "leading with token")
+	front.stop()
+	leader.waitForLine(t, "no longer leading")
+	leader.waitForLine(t, "palisade: UNAVAILABLE")
+	front.start(t)
+	leader.waitForLine(t, "leading with token")
+	must(t, leader.Process.Signal(os.Interrupt))
+	must(t, leader.Wait())
 }

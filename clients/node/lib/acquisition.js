@@ -8,13 +8,17 @@ import { between } from "./lease.js";
 /** @typedef {Acquisition & { session: Session, number: number }} Added An acquisition that belongs to a session. */
 /** @typedef {Added & { grant: Granted }} WithGrant */
 
+/** The part of `holdMax` that the client gives up, because its clock may be slower than that of the nodes. */
+export const HOLD_MAX_DRIFT_PERCENT = 1;
+
 export class Acquisition {
   /** The session sets both. @type {Session | undefined} */
   session;
   /** @type {number | undefined} */
   number;
   wasSent = false;
-  warnsOfOutage = false;
+  /** True for a run of `once`. */
+  isJob = false;
   /**
    * Is set once the caller's timeout has passed. It is the result if the cluster says that the lock is busy.
    * @type {LockTimeout | undefined}
@@ -43,6 +47,7 @@ export class Acquisition {
    */
   constructor(request, isPatient) {
     this.name = request.lock;
+    this.names = [request.lock];
     this.waits = request.wait;
     this.isShared = request.mode === "shared";
     this.isAfterRelease = false;
@@ -64,8 +69,14 @@ export class Acquisition {
     return this.isPatient ? "patient" : "wait";
   }
 
+  /** Names the caller in a warning. */
+  get waiter() {
+    return `${this.isJob ? "the job" : "the request for"} ${this.name}`;
+  }
+
   /** Returns the rest of `holdMax` at this moment, or Infinity if there is no limit. @param {Moment} at */
   untilDeadline(at) {
-    return this.startedAt ? Math.max(0, /** @type {number} */ (this.holdMax) - between(this.startedAt, at)) : Infinity;
+    if (!this.startedAt || !this.holdMax) return Infinity;
+    return Math.max(0, this.holdMax * (1 - HOLD_MAX_DRIFT_PERCENT / 100) - between(this.startedAt, at));
   }
 }

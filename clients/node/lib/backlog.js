@@ -38,6 +38,11 @@ export class Backlog {
     return sizeOf(this) + this.#failedReleases.length === 0;
   }
 
+  /** True if a held lock has yet to be released. */
+  get hasUnlock() {
+    return [...this.releases, ...this.#failedReleases].some(({ isHeld }) => isHeld);
+  }
+
   /**
    * Removes and returns the next batch. `isLast` means that the session ends, so failed releases can't wait any longer.
    * @param {{ isLast: boolean }} options @returns {Batch}

@@ -4,6 +4,7 @@
 import { clearTimeout, setTimeout, steadyNow } from "./clock.js";
 import { CALL_TIMEOUT_MS, renewHedgeDelay } from "./cluster.js";
 import { unreachable } from "./errors.js";
+import { onAbort } from "./signals.js";
 
 /** @import { Bodies, Cluster } from "./types.d.ts" */
 /** @typedef {{ signal?: AbortSignal, deadline?: number, outlastsOutages?: boolean, timeoutMax?: number }} CallLimits */
@@ -52,14 +53,14 @@ export class Calls {
       const leave = (settle, value) => {
         this.#waiting.delete(start);
         clearTimeout(timer);
-        signal?.removeEventListener("abort", abort);
+        stopListening();
         settle(value);
       };
       const start = () => leave(resolve);
       const abort = () => leave(reject, signal?.reason);
       const giveUp = () => leave(reject, unreachable("the nodes didn't answer this client's earlier calls in time"));
       const timer = timerAt(deadline, giveUp);
-      signal?.addEventListener("abort", abort);
+      const stopListening = onAbort(signal, abort);
       this.#waiting.add(start);
     });
   }

@@ -69,7 +69,7 @@ export class CheckQueue {
 
   /**
    * Requests outlive their callers for a moment. Otherwise, with timeouts below the hedge delay, the client would never leave a
-   * frozen node. After that, they must not keep the process alive.
+   * frozen node. They don't keep the process alive meanwhile.
    */
   #abortLater() {
     this.#abortTimer = setTimeout(() => {
@@ -109,6 +109,7 @@ export class CheckQueue {
       timeout: CALL_TIMEOUT_MS,
       signal: this.#inFlight.signal,
       onFailure: this.#note,
+      isWanted: () => this.#callers > 0,
     };
     const began = steadyNow();
     const outcome = batch.length === 1

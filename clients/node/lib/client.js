@@ -16,8 +16,10 @@ import { askClusterId } from "./hold.js";
 import { Lock } from "./lock.js";
 import { Attempt, checkKey, labeled } from "./once.js";
 import { PendingRuns } from "./pending-runs.js";
+import { mayWaitForItself, runHolding, warnOfSelfWait } from "./self-wait.js";
 import { Session } from "./session.js";
 import { findSettings } from "./settings.js";
+import { onAbort } from "./signals.js";
 
 const TTL_DEFAULT_MS = 10_000;
 const TTL_MIN_MS = 2_000;
@@ -68,10 +70,11 @@ class Client {
     if (work === undefined) [options, work] = [{}, options];
     checkWork("withLock", work);
     // This lock isn't watched. Work that waits forever on purpose can become garbage, and must keep its lock.
-    const lock = new Lock(await this.#acquire(requestOf(name, options, LOCK_OPTIONS), options));
+    const acquisition = await this.#acquire(requestOf(name, options, LOCK_OPTIONS), options);
+    const lock = new Lock(acquisition);
     let result;
     try {
-      result = await work(lock);
+      result = await runHolding(acquisition, () => work(lock));
     } catch (error) {
       // The caller gets the error of the work, even if the release fails too.
       await lock.unlock().catch(() => {});
@@ -89,7 +92,7 @@ class Client {
     request.metadata = labeled(request.metadata, key);
     const limits = { signal: options.signal, deadline: deadlineAfter(options.timeout) };
     if (this.#pendingRuns.has(name) && !await this.#pendingRuns.waitFor(name, { key, timeout: options.timeout })) return false;
-    const acquisition = await this.#acquire(request, options, { isPatient: options.timeout > 0 });
+    const acquisition = await this.#acquire(request, options, { isJob: true, isPatient: options.timeout > 0 });
     return await new Attempt(acquisition, this.#calls, key, this.#pendingRuns).run(work, limits);
   }
 
@@ -111,7 +114,7 @@ class Client {
   }
 
   /** Returns an acquisition that holds its lock. */
-  async #acquire(request, { timeout = Infinity, signal }, { isPatient = false } = {}) {
+  async #acquire(request, { timeout = Infinity, signal }, { isJob = false, isPatient = false } = {}) {
     if (this.#pendingRuns.has(request.lock)) await this.#pendingRuns.waitFor(request.lock, { timeout });
     if (signal?.aborted) throw signal.reason;
     const deadline = deadlineAfter(timeout);
@@ -125,14 +128,15 @@ class Client {
       session.timeOut(acquisition, expired);
     };
     if (timeout !== Infinity) timer = timeout === 0 ? setTimeout(giveUp, CALL_TIMEOUT_MS) : setTimeout(expire, timeout);
-    signal?.addEventListener("abort", cancel);
+    const stopListening = onAbort(signal, cancel);
     try {
       for (let isRepeated = false;; isRepeated = true) {
         // A scheduler doesn't repeat a tick, so a job with a timeout waits through an outage.
         acquisition = new Acquisition(request, isRepeated || isPatient);
-        Object.assign(acquisition, { timeout: expired, warnsOfOutage: isPatient });
+        Object.assign(acquisition, { timeout: expired, isJob });
         session = this.#currentSession();
         session.add(acquisition);
+        if (mayWaitForItself(acquisition)) await warnOfSelfWait(acquisition);
         const { error } = await acquisition.decided;
         if (acquisition.isHeld) return acquisition;
         // If the request or its session has ended before the grant, it's safe to start again. But the LockLost may be the
@@ -143,7 +147,7 @@ class Client {
       }
     } finally {
       clearTimeout(timer);
-      signal?.removeEventListener("abort", cancel);
+      stopListening();
     }
   }
 

@@ -9,10 +9,12 @@
 // the cluster, such as NO_QUORUM, aren't refusals: the call retries them until it times out or is canceled.
 
 import { setMaxListeners } from "node:events";
-import { clearTimeout, setTimeout } from "./clock.js";
+import { clearInterval, clearTimeout, setTimeout } from "./clock.js";
 import { isDenial, UNAVAILABLE, unreachable } from "./errors.js";
 import { now } from "./lease.js";
 import { Members } from "./members.js";
+import { OutageWarning } from "./outage.js";
+import { onAbort } from "./signals.js";
 import { SlowNodeDetector } from "./slow-node.js";
 import { Transport } from "./transport.js";
 
@@ -69,12 +71,19 @@ const garbage = new FinalizationRegistry((transport) => transport.closeIdle());
 export class Cluster {
   #members;
   #transport;
+  outage = new OutageWarning();
 
   constructor(settings) {
     this.#members = new Members(settings.endpoints);
     this.#transport = new Transport(settings);
     this.slowNode = new SlowNodeDetector(this.#members, this.#transport);
     garbage.register(this, this.#transport);
+  }
+
+  /** Returns whether the two clients have a node in common. */
+  isSameAs(other) {
+    const theirs = other.#members.list().map(({ endpoint }) => endpoint);
+    return this.#members.list().some(({ endpoint }) => theirs.includes(endpoint));
   }
 
   /**
@@ -85,16 +94,20 @@ export class Cluster {
    * `hedgeDelay` is how long the call waits for one node before it also asks the next. The other options can be omitted.
    * `outlastsOutages` lets the call continue while no node is reachable. `onFailure` is called for each failed copy.
    * `grace` is how long the other copies may continue after the call, because canceling them closes their connections.
+   * A call that can outlive its callers has `isWanted`, which returns whether one is still waiting. Such a call doesn't keep the
+   * process alive, so its callers must. `waiter` names one of them for the outage warning, and `wait` is the request's `wait_ms`.
    */
-  async call(operation, content, { hedgeDelay, timeout, signal, outlastsOutages, onFailure, isPoll, grace }) {
+  async call(operation, content, limits) {
+    const { hedgeDelay, timeout, signal, outlastsOutages, onFailure, isPoll, grace, isWanted, waiter, wait = 0 } = limits;
     if (signal?.aborted) return { error: signal.reason };
     const nodes = this.#members.list();
     const attempts = new Attempts(nodes, outlastsOutages);
     const done = new AbortController();
     setMaxListeners(COPIES_MAX * nodes.length + BALANCER_COPIES_MAX, done.signal);
-    const copyLimits = { signal: done.signal, timeout: hedgeDelay + CALL_TIMEOUT_MS, isPoll };
+    const copyLimits = { signal: done.signal, timeout: hedgeDelay + CALL_TIMEOUT_MS, isPoll, isWanted: isWanted ?? (() => true) };
+    const startTimer = (action, delay) => isWanted ? setTimeout(action, delay).unref() : setTimeout(action, delay);
     let pause = 0;
-    let nextCopy, deadline, abort;
+    let nextCopy, deadline, stopListening, outageCheck;
     let hasEnded = false;
     const callBegan = now().steady;
     try {
@@ -102,18 +115,22 @@ export class Cluster {
         const sendCopy = async () => {
           const lateDns = onFailure && !attempts.clearestError() && attempts.openCopies() > 0 && this.#dnsError(nodes[0]);
           if (lateDns) onFailure(lateDns);
+          if (nextCopy && waiter) outageCheck ??= this.#watchOutage(attempts, nodes[0], waiter, callBegan + wait);
           const node = attempts.start(this.#members.balancer(), hedgeDelay);
           const isFallback = node?.endpoint !== nodes[0].endpoint;
           // Behind a load balancer, all learned addresses may be silent. They must not use up the lease.
           const delay = node?.tokenBase && isFallback ? Math.min(hedgeDelay, HEDGE_DELAY_MAX_MS) / 4 : hedgeDelay;
-          nextCopy = setTimeout(sendCopy, delay);
+          nextCopy = startTimer(sendCopy, delay);
           if (!node) return;
+          // The last good addresses have led nowhere, so the nodes may have moved.
+          if (attempts.hasTriedAllInVain(node) && copyLimits.isWanted()) this.#transport.nameOf(node.endpoint)?.demand();
           if (node.openCopies === 1) node.isSent = false;
           else if (!this.#canOvertakeHandshake(node, isPoll)) this.#transport.avoid(node.endpoint, isPoll);
           const began = now().steady;
           const outcome = await this.#transport.post(node, operation, content, copyLimits, () => (node.isSent = true));
           if (hasEnded) return;
           if (!outcome.error || outcome.isFinal) {
+            this.outage.noteResponse();
             if (isFallback) this.#members.preferred = node.endpoint;
             if (outcome.body?.addresses) this.#members.learn(outcome.body.addresses);
             for (const { endpoint } of this.#members.reachable()) this.#transport.nameOf(endpoint)?.prefetch();
@@ -130,23 +147,18 @@ export class Cluster {
           const error = attempts.fail(node, outcome, isPoll && now().steady - began >= ACCEPTED_MS);
           if (error) return resolve({ error });
           clearTimeout(nextCopy);
-          nextCopy = setTimeout(sendCopy, pause);
+          nextCopy = startTimer(sendCopy, pause);
         };
-        const giveUp = () =>
-          resolve({
-            error: attempts.clearestError() ?? this.#dnsError(nodes[0]) ??
-              unreachable(`no node responded within ${Math.round(timeout)} ms`),
-            hasTimedOut: true,
-          });
-        if (timeout) deadline = setTimeout(giveUp, timeout);
-        abort = () => resolve({ error: signal.reason });
-        signal?.addEventListener("abort", abort);
+        const giveUp = () => resolve({ error: this.#explain(attempts, nodes[0], timeout), hasTimedOut: true });
+        if (timeout) deadline = startTimer(giveUp, timeout);
+        stopListening = onAbort(signal, () => resolve({ error: signal.reason }));
         sendCopy();
       });
     } finally {
       clearTimeout(nextCopy);
       clearTimeout(deadline);
-      signal?.removeEventListener("abort", abort);
+      clearInterval(outageCheck);
+      stopListening?.();
       hasEnded = true;
       // The copy that has ended the call still counts as open.
       if (grace && attempts.openCopies() > 1 && !signal?.aborted) abortLater(done, grace, signal);
@@ -159,8 +171,25 @@ export class Cluster {
     const node = !signal.aborted && this.#members.dueStandby();
     if (!node) return;
     // Any principal may make this call, and a follower answers it without the leader.
-    const { error } = await this.#transport.post(node, "me", "{}", { signal, timeout: STANDBY_TIMEOUT_MS });
+    const { error } = await this.#transport.post(node, "me", "{}", {
+      signal,
+      timeout: STANDBY_TIMEOUT_MS,
+      isWanted: () => false,
+    });
     this.#members.standby = error ? undefined : node.endpoint;
+  }
+
+  /** Starts to watch a call whose first copy has failed or is late. A call that is about to fail needs no warning. */
+  #watchOutage(attempts, firstNode, waiter, dueAt) {
+    const since = Math.min(dueAt, now().steady);
+    const explain = () => this.#explain(attempts, firstNode, now().steady - since);
+    return this.outage.watch(since, () => attempts.willGiveUp() ? undefined : waiter(), explain);
+  }
+
+  /** Returns why a call has had no response for this long. */
+  #explain(attempts, firstNode, time) {
+    return attempts.clearestError() ?? this.#dnsError(firstNode) ??
+      unreachable(`no node responded within ${Math.round(time)} ms`);
   }
 
   /** Returns whether a failure came from a node that works, or only waits for an election. New handshakes would add to its load. */
@@ -185,11 +214,11 @@ export class Cluster {
 function abortLater(controller, delay, signal) {
   const abort = () => {
     clearTimeout(timer);
-    signal?.removeEventListener("abort", abort);
+    stopListening();
     controller.abort("the call has ended");
   };
-  const timer = setTimeout(abort, delay);
-  signal?.addEventListener("abort", abort);
+  const timer = setTimeout(abort, delay).unref();
+  const stopListening = onAbort(signal, abort);
 }
 
 /** Remembers what happened to the copies of one call. */
@@ -202,7 +231,7 @@ class Attempts {
   #outageMax;
 
   constructor(nodes, outlastsOutages) {
-    this.#nodes = nodes.map((node) => ({ ...node, openCopies: 0 }));
+    this.#nodes = nodes.map((node) => ({ ...node, copies: 0, openCopies: 0 }));
     this.#outageMax = outlastsOutages ? Infinity : REFUSAL_MAX_MS;
   }
 
@@ -215,6 +244,7 @@ class Attempts {
     const node = stuck ?? this.#nodes.reduce((best, other) => (other.openCopies < best.openCopies ? other : best));
     if (!stuck && node.openCopies >= COPIES_MAX) return undefined;
     node.askedAt = now().steady;
+    node.copies++;
     node.openCopies++;
     this.#nodes = [...this.#nodes.filter((other) => other !== node), node];
     return node;
@@ -237,9 +267,19 @@ class Attempts {
     return this.#nodes.reduce((sum, node) => sum + node.openCopies, 0);
   }
 
+  /** Returns whether this node has its second turn, and no node of the cluster has responded to its latest copy. */
+  hasTriedAllInVain(node) {
+    return node.copies > 1 && !this.#nodes.some((each) => each.isFromCluster);
+  }
+
+  /** Returns whether the call fails soon unless a node stops refusing it. */
+  willGiveUp() {
+    return this.#refusedSince !== undefined && this.#outageMax < Infinity;
+  }
+
   /** Records a failed copy. Returns an error if the call must end. */
-  fail(node, { error, status, mayHaveArrived }, hasWaited) {
-    Object.assign(node, { error, status, openCopies: node.openCopies - 1 });
+  fail(node, { error, status, mayHaveArrived, isFromCluster }, hasWaited) {
+    Object.assign(node, { error, status, isFromCluster, openCopies: node.openCopies - 1 });
     if (hasWaited && (status || mayHaveArrived)) this.#refusedSince = undefined;
     // The caller may now be in the lock's queue, and giving up would lose its position.
     if (mayHaveArrived) this.#outageMax = Infinity;

@@ -5,6 +5,7 @@ import dns from "node:dns";
 import net from "node:net";
 import process from "node:process";
 import { clearTimeout, setTimeout, steadyNow } from "./clock.js";
+import { awaitNameServer } from "./name-servers.js";
 
 /** How long connections wait for a lookup before they use the last good addresses. */
 const PROMPT_MS = 100;
@@ -31,6 +32,8 @@ class HostName {
   #addresses = [];
   /** @type {Promise<boolean> | undefined} */
   #running;
+  /** Lets the running lookup stop waiting for a sign of life from a name server. @type {(() => void) | undefined} */
+  #hurry;
   #askedAt = -Infinity;
   #endedAt = -Infinity;
   #refusedAt = Infinity;
@@ -51,7 +54,7 @@ class HostName {
     let timer;
     if (this.#isUsable(canVerify)) {
       const wait = Math.max(0, this.#askedAt + PROMPT_MS - steadyNow());
-      outcomes.push(new Promise((resolve) => (timer = setTimeout(() => resolve(false), wait))));
+      outcomes.push(new Promise((resolve) => (timer = setTimeout(() => resolve(false), wait).unref())));
     }
     const isAnswered = await Promise.race(outcomes);
     clearTimeout(timer);
@@ -59,6 +62,17 @@ class HostName {
     const followsRefusal = this.#endedAt > this.#refusedAt;
     if (followsRefusal) this.#refusedAt = Infinity;
     return { addresses: this.#addresses, isCurrent: this.#isUsable(false) && (isAnswered || followsRefusal) };
+  }
+
+  /** Returns whether a connection would have to wait for a lookup. @param {boolean} canVerify */
+  needsLookup(canVerify) {
+    return !this.#isUsable(canVerify);
+  }
+
+  /** Starts the lookup for a caller that depends on it, even if it may hang and delay the exit of the process. */
+  demand() {
+    this.#hurry?.();
+    this.#running ??= this.#lookUp({ isNeeded: true });
   }
 
   /** Records that another cluster has answered. A later answer from DNS confirms the next connection. */
@@ -87,14 +101,16 @@ class HostName {
   }
 
   #start() {
-    return (this.#running ??= this.#lookUp());
+    return (this.#running ??= this.#lookUp({ isNeeded: false }));
   }
 
-  async #lookUp() {
+  /** @param {{ isNeeded: boolean }} options */
+  async #lookUp({ isNeeded }) {
     this.#askedAt = steadyNow();
     // These are the hints that `net.connect` uses.
     const hints = process.platform === "win32" ? 0 : dns.ADDRCONFIG;
     try {
+      if (!isNeeded) await awaitNameServer(this.#host, new Promise((resolve) => (this.#hurry = resolve)));
       this.#addresses = await new Promise((resolve, reject) => {
         dns.lookup(this.#host, { all: true, hints }, (error, found) => (error ? reject(error) : resolve(found)));
       });

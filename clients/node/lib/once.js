@@ -10,6 +10,8 @@ import { badArgument, lostLock, PalisadeError, unwrapLoss } from "./errors.js";
 import { GRANT } from "./hold.js";
 import { Lock } from "./lock.js";
 import { OpenWork } from "./open-work.js";
+import { runHolding } from "./self-wait.js";
+import { onAbort } from "./signals.js";
 import { tellSkip } from "./test-run.js";
 
 /** @import { WithGrant } from "./acquisition.js" */
@@ -95,12 +97,8 @@ export class Attempt {
    * @param {{ signal?: AbortSignal, deadline: number }} limits
    */
   async run(work, { signal, deadline }) {
-    /** @param {{ target: EventTarget | null }} event */
-    const stop = ({ target }) => this.#stopped.abort(/** @type {AbortSignal} */ (target).reason);
-    for (const target of [this.#lock.signal, signal]) {
-      if (target?.aborted) stop({ target });
-      target?.addEventListener("abort", stop);
-    }
+    this.#stopWith(this.#lock.signal);
+    const stopListening = this.#stopWith(signal);
     let releaseDeadline = deadline;
     try {
       const keys = await this.#readKeys({ signal: this.#stopped.signal, deadline, outlastsOutages: true });
@@ -110,7 +108,7 @@ export class Attempt {
       }
       this.#check();
       releaseDeadline = Infinity;
-      await work(this.#describeRun());
+      await runHolding(this.#acquisition, () => work(this.#describeRun()));
       if (!this.#openWork.isEmpty) await this.#openWork.endJob();
       // A job that was told to stop may return early, and without an error.
       this.#check();
@@ -120,10 +118,17 @@ export class Attempt {
     } catch (error) {
       throw unwrapLoss(error);
     } finally {
-      signal?.removeEventListener("abort", stop);
+      stopListening();
       // The record decides the result, so a failed release doesn't change it.
       if (!this.#openWork.onEmpty) await waitUntil(releaseDeadline, this.#lock.unlock().catch(() => {}));
     }
+  }
+
+  /** Returns a function that stops listening. @param {AbortSignal | undefined} signal */
+  #stopWith(signal) {
+    const stop = () => this.#stopped.abort(signal?.reason);
+    if (signal?.aborted) stop();
+    return onAbort(signal, stop);
   }
 
   /** Keeps the lock after the call has returned, because its caller still has to commit. @param {string[]} keys */

@@ -2,9 +2,8 @@
 // Sends the requests of a session. One batch is under way at a time, and the next one collects meanwhile.
 // backlog.js chooses the requests of each batch, and decide.js says what happens to them afterwards.
 
-import process from "node:process";
 import { Backlog, RETRY_MS, sizeOf } from "./backlog.js";
-import { nextTurn, sleep, steadyNow } from "./clock.js";
+import { clearTimeout, nextTurn, setTimeout, sleep, steadyNow } from "./clock.js";
 import { CALL_TIMEOUT_MS, renewHedgeDelay } from "./cluster.js";
 import { decide, isStuck } from "./decide.js";
 import { errorOf, LockLost, lostLock } from "./errors.js";
@@ -20,12 +19,20 @@ import { Lease, now } from "./lease.js";
 /** @type {Outcome} */
 const SUCCESS = { scope: "request", status: 200, title: "" };
 
+/** How long a request that no caller waits for, such as the cancellation of a wait, can delay the exit of the process. */
+const EXIT_DELAY_MS = 1_000;
+
 export class Outbox {
   #session;
   #backlog = new Backlog();
   #isSending = false;
   /** True from the end of the session until a batch has carried its `close`. */
   #mustClose = false;
+  /**
+   * Keeps the process alive for a moment after each new request, while batches are under way.
+   * @type {ReturnType<typeof setTimeout> | undefined}
+   */
+  #exitDelay;
 
   /** @param {Session} session */
   constructor(session) {
@@ -35,6 +42,7 @@ export class Outbox {
   /** @param {Added} acquisition */
   acquire(acquisition) {
     this.#backlog.acquires.push(acquisition);
+    this.#exitDelay?.refresh();
     this.flush();
   }
 
@@ -48,6 +56,7 @@ export class Outbox {
   release(acquisition) {
     if (acquisition.wasSent) this.#backlog.releases.push(acquisition);
     else acquisition.finish();
+    this.#exitDelay?.refresh();
     this.flush();
   }
 
@@ -58,11 +67,14 @@ export class Outbox {
 
   async #send() {
     this.#isSending = true;
+    this.#exitDelay = setTimeout(() => {}, EXIT_DELAY_MS);
     do {
       // The callers that the last response has woken may have their next requests ready.
       await nextTurn();
     } while (await this.#sendBatch());
     this.#isSending = false;
+    clearTimeout(this.#exitDelay);
+    this.#exitDelay = undefined;
     // A session that has ended meanwhile has no timer that would do this.
     if (this.#session.isOver) this.flush();
   }
@@ -79,7 +91,10 @@ export class Outbox {
     if (sizeOf(batch) === 0 && !close) return false;
     /** @param {PalisadeError} error */
     const onFailure = (error) => (session.failure = error);
-    const limits = { hedgeDelay: renewHedgeDelay(session.ttl), timeout: CALL_TIMEOUT_MS, onFailure };
+    const isWanted = () =>
+      session.acquisitions.size > 0 || this.#backlog.hasUnlock || batch.releases.some(({ isHeld }) => isHeld);
+    const waiter = () => session.waiter();
+    const limits = { hedgeDelay: renewHedgeDelay(session.ttl), timeout: CALL_TIMEOUT_MS, onFailure, isWanted, waiter };
     const result = await session.cluster.call("batch", this.#write(batch, close), limits);
     const outcomeOf = result.error ? this.#readFailure(batch, result) : this.#readResponse(result);
     if (result.error && sizeOf(batch) > 0 && decide("release", outcomeOf()) === "split") {
@@ -87,7 +102,7 @@ export class Outbox {
       return true;
     }
     if (close) this.#mustClose = false;
-    if (this.#settle(batch, outcomeOf)) await sleep(RETRY_MS);
+    if (this.#settle(batch, outcomeOf)) await sleep(RETRY_MS, { keepsAlive: false });
     return true;
   }
 
@@ -166,12 +181,8 @@ export class Outbox {
     if (action === "fail" || action === "restart") this.#session.fail(acquisition, outcome.error);
     if (action !== "repeat") return false;
     if (outcome.scope === "call") acquisition.isPatient = true;
-    if (outcome.scope === "call" && acquisition.warnsOfOutage) {
-      // A job with wrong endpoints would otherwise wait in silence.
-      acquisition.warnsOfOutage = false;
-      const text = `the job ${acquisition.name} is waiting for the cluster: ${outcome.error?.detail}`;
-      process.emitWarning(text, { type: "PalisadeWarning", code: outcome.error?.code });
-    }
+    // Each call can end just before it would warn by itself.
+    if (outcome.scope === "call" && outcome.error) this.#session.cluster.outage.warn(this.#session.waiter(), outcome.error);
     this.#session.failure = outcome.error;
     return true;
   }

@@ -21,7 +21,7 @@ export class Poller {
   lease;
   #session;
   #stopped = new AbortController();
-  /** This timer also keeps the process alive. */
+  /** This timer also keeps the process alive while the session is in use. */
   #ticks = setInterval(() => this.#tick(), TICK_MS);
   /** @type {ReturnType<typeof setTimeout> | undefined} */
   #nextDeadline;
@@ -96,7 +96,7 @@ export class Poller {
     if (this.#isPolling) return;
     const { ttl, waiters } = this.#session;
     for (this.#isPolling = true; waiters.size > 0;) {
-      await this.#poll({ wait_ms: pollWait(ttl) }, { hedgeDelay: pollHedgeDelay(ttl), isPoll: true });
+      await this.#poll({ wait_ms: pollWait(ttl) }, { hedgeDelay: pollHedgeDelay(ttl), isPoll: true, wait: pollWait(ttl) });
     }
     this.#isPolling = false;
   }
@@ -113,6 +113,9 @@ export class Poller {
     this.#checkDeadlines();
     if (!this.#isRenewing && this.lease && this.lease.untilRenewal() <= 0) this.#renew(remaining);
     this.#session.outbox.flush();
+    // An unused session ends only after its last batch, which takes long if the nodes hang.
+    if (this.#session.shouldEnd) this.#ticks.unref();
+    else this.#ticks.ref();
   }
 
   /** The nodes end a hold soon after its `holdMax`, so the signal can't wait for the next tick. */
@@ -147,6 +150,8 @@ export class Poller {
       ...limits,
       outlastsOutages: true,
       signal: this.#stopped.signal,
+      isWanted: () => session.acquisitions.size > 0,
+      waiter: () => session.waiter(),
     });
     // A response that arrives after the end of the local lease must not bring the locks back.
     this.check();

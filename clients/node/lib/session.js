@@ -57,6 +57,12 @@ export class Session {
     return this.acquisitions.has(acquisition.number);
   }
 
+  /** Names the caller that has waited longest for a lock, or returns undefined if there is none. */
+  waiter() {
+    for (const acquisition of this.acquisitions.values()) if (!acquisition.isHeld) return acquisition.waiter;
+    return undefined;
+  }
+
   /** Returns how long the caller can rely on its lock without another renewal, or 0 if the lock isn't held. */
   remaining(acquisition) {
     const at = now();

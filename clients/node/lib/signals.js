@@ -5,15 +5,15 @@
 const watched = new WeakMap();
 
 /**
- * Calls `callback` when the signal is aborted. Returns a function that cancels this, and must be called exactly once.
- * @param {AbortSignal} signal @param {() => void} callback @returns {() => void}
+ * Calls `callback` when the signal is aborted, if there is a signal. Returns a function that cancels this.
+ * @param {AbortSignal | null | undefined} signal @param {() => void} callback @returns {() => void}
  */
 export function onAbort(signal, callback) {
+  if (!signal) return () => {};
   const { callbacks, listener } = watched.get(signal) ?? watch(signal);
   callbacks.add(callback);
   return () => {
-    callbacks.delete(callback);
-    if (callbacks.size > 0) return;
+    if (!callbacks.delete(callback) || callbacks.size > 0) return;
     signal.removeEventListener("abort", listener);
     watched.delete(signal);
   };

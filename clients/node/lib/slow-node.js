@@ -75,8 +75,8 @@ export class SlowNodeDetector {
   /** Returns the shortest of several times, because the first may include a handshake. @param {Node} node */
   async #responseTime(node) {
     const controller = new AbortController();
-    const timer = setTimeout(() => controller.abort(), PROBES_TIMEOUT_MS);
-    const limits = { signal: controller.signal, timeout: PROBES_TIMEOUT_MS };
+    const timer = setTimeout(() => controller.abort(), PROBES_TIMEOUT_MS).unref();
+    const limits = { signal: controller.signal, timeout: PROBES_TIMEOUT_MS, isWanted: () => false };
     let best = Infinity;
     for (let count = 0; count < PROBES && !controller.signal.aborted; count++) {
       const began = steadyNow();

@@ -1,12 +1,14 @@
 // Sends one request to one node. It doesn't use `fetch`, which has no option for the cluster's own certificate authority.
 // It uses neither proxies nor redirects, so only the nodes see the access token.
+//
+// Its sockets and timers don't keep the process alive, so whoever waits for a response needs a timer of its own.
 
 import { Buffer } from "node:buffer";
 import http from "node:http";
 import net from "node:net";
 import tls from "node:tls";
 import { URL, urlToHttpOptions } from "node:url";
-import { clearTimeout, setTimeout } from "./clock.js";
+import { clearInterval, clearTimeout, setInterval, setTimeout } from "./clock.js";
 import { isDenial, PalisadeError, unreachable } from "./errors.js";
 import { now } from "./lease.js";
 import { hostNameOf } from "./names.js";
@@ -15,6 +17,8 @@ import { readSettings } from "./settings.js";
 
 /** The time limit for opening a connection, including the TLS handshake, but not the DNS lookup. */
 const CONNECT_TIMEOUT_MS = 5_000;
+/** A TCP handshake keeps the process alive even after `unref`. So it gets only this time once no caller waits for its request. */
+const UNWANTED_CONNECT_MS = 500;
 /** The time after which a new connection tries the next address of its host. */
 const ADDRESS_TIMEOUT_MS = 1_000;
 /** Limits the body of a response. Even the largest response of a node, that of get_lock, fits. */
@@ -36,8 +40,8 @@ export class Transport {
   #connected = new WeakSet();
   /** The token base in the last successful response. */
   #tokenBase;
-  /** For each socket to an address that DNS hasn't confirmed, the token base with which any other cluster refuses its requests. */
-  #remembered = new WeakMap();
+  /** For each socket to a host name, the promise of `#lookUp`. */
+  #lookups = new WeakMap();
 
   constructor(settings) {
     this.#settings = settings;
@@ -69,31 +73,35 @@ export class Transport {
    *
    * `sent` is when the request was sent. `isFinal` means that every node would return this error. `mayHaveArrived` means that the
    * request may have taken effect. `isFromCluster` is added if a node has accepted the request as meant for its cluster.
-   * `onSent` is called when the request has a connection whose handshake is complete.
+   * `onSent` is called when the request has a connection whose handshake is complete. `isWanted` returns whether a caller is
+   * waiting for the response.
    */
-  async post({ endpoint, tokenBase }, operation, content, { signal, timeout, isPoll }, onSent = () => {}) {
+  async post({ endpoint, tokenBase }, operation, content, { signal, timeout, isPoll, isWanted }, onSent = () => {}) {
     const sent = now();
-    let request, socket;
+    let request, socket, handshakeCheck;
     const abort = () => request.destroy(new Error("it didn't respond in time"));
-    const timer = setTimeout(abort, timeout);
+    const timer = setTimeout(abort, timeout).unref();
     signal.addEventListener("abort", abort);
     try {
       const route = this.#route(endpoint);
       route.url ??= urlToHttpOptions(new URL(`http://${endpoint}`));
       const { hostname, port } = route.url;
       const agent = isPoll ? route.polls : route.calls;
+      if (route.name?.needsLookup(this.#canVerify()) && isWanted()) route.name.demand();
       request = http.request({ hostname, port, path: `/v1/${operation}`, method: "POST", agent });
       if (tokenBase) request.setHeader("Palisade-Token-Base", tokenBase);
       request.setHeader("Content-Type", "application/json");
       if (this.#settings.token) request.setHeader("Authorization", `Bearer ${this.#settings.token}`);
       request.on("socket", (assigned) => {
         socket = assigned;
-        if (this.#connected.has(socket)) onSent();
-        else socket.once(this.#settings.secureContext ? "secureConnect" : "connect", onSent);
-        // A new socket doesn't know yet whether its address is a remembered one.
-        if (this.#connected.has(socket)) this.#send(request, socket, content);
-        else socket.once("connect", () => this.#send(request, socket, content));
+        socket.unref?.();
+        if (this.#connected.has(socket)) return onSent();
+        this.#whenReady(socket, onSent);
+        handshakeCheck = setInterval(() => socket.connecting && !isWanted() && abort(), UNWANTED_CONNECT_MS).unref();
       });
+      // Never wait for the connection here. An interceptor such as nock connects only after it has seen the whole request.
+      if (route.name) request.on("socket", (assigned) => this.#sendToName(request, assigned, route, content));
+      else request.end(content);
       const response = await responseTo(request);
       const text = await readBody(response);
       const theirBase = response.headers["palisade-token-base"];
@@ -110,13 +118,35 @@ export class Transport {
       return { error, mayHaveArrived: this.#connected.has(socket) && !isDenial(error) };
     } finally {
       clearTimeout(timer);
+      clearInterval(handshakeCheck);
       signal.removeEventListener("abort", abort);
     }
   }
 
-  #send(request, socket, content) {
-    if (this.#remembered.has(socket)) request.setHeader("Palisade-Token-Base", this.#remembered.get(socket));
-    request.end(content);
+  /** Sends a request once it is known whether DNS has confirmed the socket's address. If not, other clusters must refuse it. */
+  async #sendToName(request, socket, route, content) {
+    // An interceptor puts a socket of its own in front of the one from `#connect`.
+    if (!this.#lookups.has(socket)) this.#lookups.set(socket, this.#lookUp(route));
+    try {
+      const { tokenBase } = await this.#lookups.get(socket);
+      if (tokenBase) request.setHeader("Palisade-Token-Base", tokenBase);
+      request.end(content);
+    } catch (error) {
+      request.destroy(error);
+    }
+  }
+
+  #whenReady(socket, action = () => {}) {
+    socket.once(this.#settings.secureContext ? "secureConnect" : "connect", () => {
+      this.#connected.add(socket);
+      // A socket gets a new handle for each address that it tries.
+      socket.unref?.();
+      action();
+    });
+  }
+
+  #canVerify() {
+    return Boolean(this.#settings.secureContext || this.#tokenBase);
   }
 
   #route(endpoint) {
@@ -136,10 +166,12 @@ export class Transport {
     this.#reload();
     const { secureContext, serverName } = this.#settings;
     const name = serverName ?? host;
+    const found = route.name && this.#lookUp(route);
+    // An interceptor may never call `lookup`.
+    found?.catch(() => {});
     const lookup = (_, options, done) =>
-      this.#lookUp(route).then(({ addresses, isCurrent }) => {
+      found.then(({ addresses, isCurrent }) => {
         if (socket.destroyed) return;
-        if (!isCurrent && this.#tokenBase) this.#remembered.set(socket, this.#tokenBase);
         if (!isCurrent) limitTime(socket, "connect", addresses.length * ADDRESS_TIMEOUT_MS);
         limitTime(socket, ready, CONNECT_TIMEOUT_MS);
         if (options.all) done(null, addresses);
@@ -155,16 +187,21 @@ export class Transport {
       // Otherwise NODE_TLS_REJECT_UNAUTHORIZED=0 would send the access token to anybody.
       rejectUnauthorized: true,
     });
-    if (net.isIP(host)) limitTime(socket, ready, CONNECT_TIMEOUT_MS);
-    socket.once(ready, () => this.#connected.add(socket));
+    if (found) this.#lookups.set(socket, found);
+    else limitTime(socket, ready, CONNECT_TIMEOUT_MS);
+    this.#whenReady(socket);
     return socket.setNoDelay(true);
   }
 
-  /** Returns the addresses of a route, beginning with the one that a new connection tries first. */
+  /**
+   * Returns the addresses of a route, beginning with the one that a new connection tries first. If DNS hasn't confirmed them, it
+   * adds the `tokenBase` with which any other cluster refuses the connection's requests.
+   */
   async #lookUp({ name, firstAddress }) {
-    const { addresses, isCurrent } = await name.resolve(Boolean(this.#settings.secureContext || this.#tokenBase));
+    const { addresses, isCurrent } = await name.resolve(this.#canVerify());
     const first = firstAddress % addresses.length;
-    return { addresses: [...addresses.slice(first), ...addresses.slice(0, first)], isCurrent };
+    const tokenBase = isCurrent ? undefined : this.#tokenBase;
+    return { addresses: [...addresses.slice(first), ...addresses.slice(0, first)], isCurrent, tokenBase };
   }
 
   /** Reads the context file again, so that new credentials take effect without a restart. It never turns TLS off. */
@@ -185,7 +222,7 @@ function closeIdle(agent) {
 
 /** Destroys a socket unless it emits this event in time. */
 function limitTime(socket, event, limit) {
-  const timer = setTimeout(() => socket.destroy(new Error("the connection timed out")), limit);
+  const timer = setTimeout(() => socket.destroy(new Error("the connection timed out")), limit).unref();
   for (const end of [event, "close"]) socket.once(end, () => clearTimeout(timer));
 }
 

@@ -37,6 +37,8 @@ export interface Cluster {
     limits: Limits,
   ): Promise<Success<Operation> | Failure>;
   slowNode: import("./slow-node.js").SlowNodeDetector;
+  outage: import("./outage.js").OutageWarning;
+  isSameAs(other: Cluster): boolean;
   keepStandby(signal: AbortSignal): Promise<void>;
 }
 
@@ -49,6 +51,9 @@ export interface Limits {
   onFailure?: (error: PalisadeError) => void;
   isPoll?: boolean;
   grace?: number;
+  isWanted?: () => boolean;
+  waiter?: () => string | undefined;
+  wait?: number;
 }
 
 /** A reading of both clocks of lease.js. */

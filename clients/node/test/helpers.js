@@ -3,7 +3,8 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, rmSync } from "node:fs";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import net from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import process from "node:process";
@@ -54,7 +55,9 @@ export function start(t, cwd, ...options) {
   child.stderr.on("data", (text) => (errors += text));
   return Object.assign(child, {
     async prints(pattern) {
-      assert.match((await lines.next()).value ?? errors, pattern);
+      const line = (await lines.next()).value ?? errors;
+      assert.match(line, pattern);
+      return line;
     },
     async exitsWith(code) {
       assert.deepEqual(await closed, [code, null], errors);
@@ -62,3 +65,40 @@ export function start(t, cwd, ...options) {
     },
   });
 }
+
+export const IMPORT = `import { connect } from ${JSON.stringify(new URL("../index.js", import.meta.url))};`;
+
+/** Runs a program, which can call `collect` to have its garbage collected soon, and then each second. */
+export function run(t, code) {
+  const folder = temporaryFolder(t);
+  const collect = "const collect = () => [setImmediate(gc), setInterval(gc, 1_000).unref()];";
+  writeFileSync(join(folder, "main.mjs"), [IMPORT, collect, code].join("\n"));
+  return start(t, folder, "--expose-gc", "main.mjs");
+}
+
+/** Returns an endpoint that drops all packets, because its process is blocked and its queue of new connections is full. */
+export async function blackHole(t) {
+  const code = `const server = require("node:net").createServer().listen({ host: "127.0.0.1", backlog: 1, port: 0 }, () => {
+    require("node:fs").writeSync(1, server.address().port + "\\n");
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0);
+  });`;
+  const port = Number(await start(t, tmpdir(), "--eval", code).prints(/^\d+$/));
+  for (let count = 0; count < 2; count++) {
+    await once(net.connect(port, "127.0.0.1").on("error", () => {}).unref(), "connect");
+  }
+  return `127.0.0.1:${port}`;
+}
+
+/** Returns a list that gets the warnings of the client until the end of the test. */
+export function collectWarnings(t) {
+  const warnings = [];
+  t.mock.method(process, "emitWarning", (warning) => void warnings.push(String(warning)));
+  return warnings;
+}
+
+export async function queueLength(lock) {
+  return (await post("get_lock", { lock })).body.lock.queue.length;
+}
+
+/** Lets the program of `run` control its DNS through `fakeDns`. */
+export const FAKE_DNS = `import { fakeDns } from ${JSON.stringify(new URL("./fake-dns.js", import.meta.url))};`;

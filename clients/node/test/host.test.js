@@ -8,19 +8,10 @@ import { test } from "node:test";
 import { inspect } from "node:util";
 import { Worker } from "node:worker_threads";
 import { connect } from "../index.js";
-import { post, start, temporaryFolder, until } from "./helpers.js";
+import { IMPORT, post, run, temporaryFolder, until } from "./helpers.js";
 import { startProxy } from "./proxy.js";
 
-const IMPORT = `import { connect } from ${JSON.stringify(new URL("../index.js", import.meta.url))};`;
 const client = connect({ ttl: 30_000 });
-
-/** Runs a program, which can call `collect` to have its garbage collected soon, and then each second. */
-function run(t, code) {
-  const folder = temporaryFolder(t);
-  const collect = "const collect = () => [setImmediate(gc), setInterval(gc, 1_000).unref()];";
-  writeFileSync(join(folder, "main.mjs"), [IMPORT, collect, code].join("\n"));
-  return start(t, folder, "--expose-gc", "main.mjs");
-}
 
 test("a lock that has lost a Promise.race is released", async (t) => {
   const program = run(

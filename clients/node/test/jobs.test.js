@@ -69,3 +69,8 @@ test("check notices holdMax while the event loop is blocked", async () => {
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1_000);
   assert.throws(() => lock.check(), { code: "LOCK_LOST", message: /holdMax/ });
 });
+
+test("the client's holdMax ends 1% early", async () => {
+  const remaining = await connect({ ttl: 600_000 }).withLock("drift", { holdMax: 40_000 }, (lock) => lock.remaining);
+  assert.ok(remaining > 20_000 && remaining <= 39_600, `${remaining} ms remain`);
+});

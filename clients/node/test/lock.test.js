@@ -8,7 +8,8 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { inspect } from "node:util";
 import { connect, LockLost } from "../index.js";
 import { findSettings } from "../lib/settings.js";
-import { breakLock } from "./helpers.js";
+import { breakLock, until } from "./helpers.js";
+import { startProxy } from "./proxy.js";
 
 const client = connect({ ttl: 30_000 });
 
@@ -83,4 +84,27 @@ test("checks that share a signal use one listener, and are all aborted", async (
 
 test("a check names the option that is a BigInt", async () => {
   await assert.rejects(client.check("text", "big", { token: 1n }), /token must be a number/);
+});
+
+test("calls of all kinds that share a signal use one listener", async (t) => {
+  const proxy = await startProxy(t);
+  const controller = new AbortController();
+  const { signal } = controller;
+  const calls = [];
+  let jobs = 0;
+  const job = (run) => {
+    jobs++;
+    return sleep(60_000, undefined, { signal: run.signal });
+  };
+  proxy.intercept = () => true;
+  for (let count = 0; count < 12; count++) {
+    calls.push(client.once(`shared-signal/${count}`, "a", { signal }, job));
+    const silent = proxy.connect();
+    calls.push(silent.lock("shared-signal", { signal }), ...[1, 2, 3].map(() => silent.holder("shared-signal", { signal })));
+  }
+  await until(() => jobs === 12);
+  const listeners = getEventListeners(signal, "abort").length;
+  controller.abort();
+  await Promise.all(calls.map((call) => assert.rejects(call, { name: "AbortError" })));
+  assert.deepEqual([listeners, getEventListeners(signal, "abort").length], [1, 0]);
 });

@@ -8,16 +8,19 @@ import { text } from "node:stream/consumers";
 import { connect } from "../index.js";
 import { post, temporaryFolder } from "./helpers.js";
 
+export const TOKEN_BASE = "1000";
+
 /**
- * Returns the proxy. Its `intercept` gets `{ operation, fields, socket }` for each request. If it returns true, the proxy doesn't
- * pass the request on.
+ * Returns the proxy. Its `intercept` gets `{ operation, fields, headers, socket }` for each request. If it returns true, the proxy
+ * doesn't pass the request on.
  */
 export async function startProxy(t) {
   const proxy = { sockets: new Set(), intercept: () => false };
   const server = http.createServer(async (request, response) => {
     const operation = request.url.split("/").at(-1);
     const fields = JSON.parse(await text(request).catch(() => "null"));
-    if (!fields || await proxy.intercept({ operation, fields, socket: request.socket })) return;
+    if (!fields || await proxy.intercept({ operation, fields, headers: request.headers, socket: request.socket })) return;
+    response.setHeader("Palisade-Token-Base", TOKEN_BASE);
     response.end(await forward(operation, fields, response));
   });
   // Only the client may close an idle connection.
@@ -27,7 +30,9 @@ export async function startProxy(t) {
   t.after(() => server.close().closeAllConnections());
 
   proxy.context = join(temporaryFolder(t), "proxy.json");
-  writeFileSync(proxy.context, JSON.stringify({ endpoints: [`127.0.0.1:${server.address().port}`] }));
+  proxy.port = server.address().port;
+  proxy.endpoint = `127.0.0.1:${proxy.port}`;
+  writeFileSync(proxy.context, JSON.stringify({ endpoints: [proxy.endpoint] }));
   proxy.connect = (options) => connect({ context: proxy.context, ...options });
   proxy.answerOnce = (status, body) => {
     proxy.intercept = ({ socket }) => {

@@ -3,7 +3,7 @@
 
 import process from "node:process";
 import { waitUntil } from "../calls.js";
-import { sleep, steadyNow } from "../clock.js";
+import { steadyNow } from "../clock.js";
 import { claimsOf, clusterIdOf } from "../hold.js";
 import { PRIVATE_CLUSTER } from "../test-run.js";
 import { explain, FenceError, refusal, rejectionIn, StaleToken } from "./errors.js";
@@ -180,7 +180,8 @@ export class Holder {
   async noteRejection(error) {
     const rejection = rejectionIn(error, this.grant);
     if (!rejection) return error;
-    this.grant.report = Promise.race([this.#report(rejection), sleep(REPORT_WAIT_MS, { keepsAlive: false })]);
+    const deadline = steadyNow() + REPORT_WAIT_MS;
+    this.grant.report = waitUntil(deadline, this.#report(rejection, () => steadyNow() < deadline));
     this.grant.lose(rejection);
     await this.grant.report;
     return rejection;
@@ -194,14 +195,15 @@ export class Holder {
     throw new FenceError("WRONG_CLUSTER", detail, "Check to which cluster the holder connects.");
   }
 
-  /** @param {StaleToken} rejection */
-  async #report({ lock, slot, presented, lowestAccepted }) {
+  /** @param {StaleToken} rejection @param {() => boolean} isWanted */
+  async #report({ lock, slot, presented, lowestAccepted }, isWanted) {
     const { resource } = this.#rules;
     const { sid = 0, num = 0 } = claimsOf(this.grant.sequencer);
     const holder = { lock, slot, token: presented, client: this.grant.client, session: sid, number: num };
     const report = JSON.stringify({ resource, stale: [{ ...holder, lowest_accepted: lowestAccepted, count: 1 }] });
     try {
-      const { error } = await this.grant.cluster().call("report_rejections", report, { hedgeDelay: 900, timeout: REPORT_MS });
+      const limits = { hedgeDelay: 900, timeout: REPORT_MS, isWanted };
+      const { error } = await this.grant.cluster().call("report_rejections", report, limits);
       if (error) throw error;
     } catch (error) {
       const { message } = /** @type {Error} */ (error);

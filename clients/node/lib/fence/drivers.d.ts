@@ -1,6 +1,7 @@
 // Declares the parts of pg, mysql and mysql2 that the fence uses. The client doesn't depend on the drivers or on their types.
 
 import type { EventEmitter } from "node:events";
+import type { Socket } from "node:net";
 import type { Guard } from "./guard.js";
 import type { Key, Notes } from "./holder.js";
 
@@ -55,8 +56,8 @@ export interface Link {
   mustRestore?: boolean;
   /** Undoes those changes before the next statement. Never call it in a fenced transaction, which needs them. */
   restore?: () => void;
-  /** Restores the settings. With an error, this closes the connection instead. */
-  release(breakage?: unknown): void;
+  /** Restores the settings. With an error, or if that fails, this closes the connection instead. */
+  release(breakage?: unknown): void | Promise<void>;
   borrowAnother(): Promise<Link>;
 }
 
@@ -118,6 +119,9 @@ export interface MysqlPool extends EventEmitter {
 
 /** Only mysql2 has `execute`, `prepare` and `unprepare`. */
 export interface MysqlConnection extends EventEmitter {
+  /** The socket of mysql, and that of mysql2. */
+  _socket?: Socket;
+  stream?: Socket;
   query(options: MysqlOptions, callback?: Callback): EventEmitter;
   format(sql: string, values?: unknown, namedPlaceholders?: boolean): string;
   connect(callback?: Callback): void;

@@ -129,7 +129,7 @@ export class Guard {
         await this.#forget("unknown");
       }
       if (this.#transaction) await this.#rollBack();
-      this.#giveBack();
+      await this.#giveBack();
     });
   }
 
@@ -158,7 +158,7 @@ export class Guard {
   #giveBack() {
     if (this.#isClosed) return;
     this.#isClosed = true;
-    this.#link.release(this.#breakage);
+    return this.#link.release(this.#breakage);
   }
 
   /** @template T @param {() => Promise<T>} action */

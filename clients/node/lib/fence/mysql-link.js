@@ -18,6 +18,10 @@ const RESTORE_SESSION = `SET /*M! SESSION idle_write_transaction_timeout = CAST(
   @palisade_set_timeout AND @@idle_write_transaction_timeout = 30, 0, @@idle_write_transaction_timeout) AS UNSIGNED), */
   @palisade_set_timeout = NULL, @palisade_writer = uuid()`;
 
+/** The readers of Aurora set only `innodb_read_only`. */
+const IS_REPLICA = `SELECT 1 FROM DUAL
+  WHERE concat(@@global.read_only) NOT IN ('0', 'OFF') OR concat(@@global.innodb_read_only) NOT IN ('0', 'OFF')`;
+
 /** @param {Lender<MysqlConnection>} lender @param {MysqlConnection} connection @returns {Link} */
 export function linkTo(lender, connection) {
   /** @param {Error} error */
@@ -27,6 +31,13 @@ export function linkTo(lender, connection) {
   const present = (step, key, notes) => {
     link.mustRestore = true;
     return call(connection, step, key, notes);
+  };
+  /** The outcome of the latest `restore`. @type {Promise<Error | null> | undefined} */
+  let restored;
+  /** @param {unknown} breakage */
+  const giveBack = (breakage) => {
+    if (!breakage) connection.off("error", onError);
+    lender.takeBack(connection, breakage);
   };
   /** @type {Link} */
   const link = {
@@ -52,23 +63,47 @@ export function linkTo(lender, connection) {
     // Only a claim outside a transaction can end the sessions of a frozen holder.
     claimsWellInside: ({ isAfterRelease }) => Promise.resolve(Boolean(isAfterRelease)),
     restore() {
-      // The driver sends statements in order, so nobody has to wait for this one, or to hear of its failure.
-      if (link.mustRestore) send(connection, RESTORE_SESSION).catch(() => {});
+      if (link.mustRestore) restored = restoreSession(connection, onError);
       link.mustRestore = false;
     },
     release(breakage) {
       if (!breakage) link.restore?.();
-      if (!breakage) connection.off("error", onError);
-      lender.takeBack(connection, breakage);
+      // The next borrower must not get a connection that is about to be closed.
+      return restored && !breakage ? restored.then(giveBack) : giveBack(breakage);
     },
     borrowAnother: async () => linkTo(lender, await lender.lend()),
   };
   return link;
 }
 
+/**
+ * Removes the token from the session, and resolves with the error if that fails. The driver sends statements in order, so later
+ * ones don't have to wait for the result: after a failure, the socket is closed before the driver can send them with the token.
+ * @param {MysqlConnection} connection @param {(error: Error) => void} onError @returns {Promise<Error | null>}
+ */
+function restoreSession(connection, onError) {
+  return new Promise((resolve) => {
+    queryVerbatim(connection, { sql: RESTORE_SESSION }, (error) => {
+      if (!error || isClosing(error)) return resolve(null);
+      resolve(error);
+      onError(error);
+      // Unlike `connection.destroy`, this makes the driver fail the statements in its queue.
+      (connection._socket ?? connection.stream)?.destroy(new Error(`could not remove the fencing token: ${error.message}`));
+    });
+  });
+}
+
+/**
+ * Returns whether the driver is closing the connection anyway. Interrupting that would fail the `end` of its pool.
+ * @param {Error & { fatal?: boolean, code?: string }} error
+ */
+function isClosing({ fatal, code }) {
+  return fatal || String(code).startsWith("PROTOCOL_ENQUEUE_AFTER_");
+}
+
 /** A claim may not fail there, because its procedure's owner can ignore read_only. @param {MysqlConnection} connection */
 async function isReplica(connection) {
-  return (await send(connection, "SELECT 1 FROM DUAL WHERE concat(@@global.read_only) NOT IN ('0', 'OFF')")).length > 0;
+  return (await send(connection, IS_REPLICA)).length > 0;
 }
 
 /** Fails unless the transaction itself is READ ONLY, because read_only can end at any time. @param {MysqlConnection} connection */

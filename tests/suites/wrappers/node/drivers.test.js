@@ -145,3 +145,20 @@ test("a value can't end the check without backslash escapes", only("mysql"), asy
     await query(db, "SET sql_mode = DEFAULT");
   });
 });
+
+test("statements behind a failed removal of the token fail unsent", only("mysql"), async () => {
+  await driver.execute(pool, "DELETE FROM orders");
+  const db = await driver.connect(fence.wrap(pool));
+  const [connection] = pool._allConnections;
+  const send = connection.query;
+  connection.query = (options, ...rest) => {
+    options.sql = options.sql.replace("writer = uuid()", "writer = uuix()");
+    return send.call(connection, options, ...rest);
+  };
+  await client.withLock("node/removal", (lock) => fence.attach(lock, () => query(db, "INSERT INTO orders VALUES (1, 'fenced')")));
+  const queued = [2, 3].map((id) => query(db, `INSERT INTO orders VALUES (${id}, 'plain')`));
+  const results = await Promise.allSettled(queued);
+  db.release();
+  assert.deepEqual(await column(pool, "SELECT body FROM orders"), ["fenced"]);
+  for (const { reason } of results) assert.match(reason.message, /could not remove the fencing token/);
+});

@@ -37,6 +37,12 @@ export interface LockOptions {
   holdMax?: number | undefined;
 }
 
+/** Except for `shared`, each option applies to all locks of the request. */
+export interface LockSetOptions extends Omit<LockOptions, "capacity" | "shared"> {
+  /** `true` makes all locks shared. A list adds further locks in shared mode, while the others stay exclusive. */
+  shared?: boolean | readonly string[] | undefined;
+}
+
 export interface OnceOptions extends Omit<LockOptions, "capacity" | "shared"> {
   /** Ends the wait. If it aborts later, it also aborts {@link Run.signal}, and the run isn't recorded. */
   signal?: AbortSignal | undefined;
@@ -53,6 +59,14 @@ export interface Client {
   withLock<T>(name: string, work: (lock: Lock) => T | PromiseLike<T>): Promise<T>;
   withLock<T>(name: string, options: LockOptions, work: (lock: Lock) => T | PromiseLike<T>): Promise<T>;
   /**
+   * Waits for up to 64 locks, and gets all of them or none, so their order can't cause a deadlock.
+   * It needs nodes of version 0.5.0 or newer.
+   */
+  lockAll(names: readonly string[], options?: LockSetOptions): Promise<LockSet>;
+  /** Works like {@link withLock} for the locks of {@link lockAll}. */
+  withLocks<T>(names: readonly string[], work: (locks: LockSet) => T | PromiseLike<T>): Promise<T>;
+  withLocks<T>(names: readonly string[], options: LockSetOptions, work: (locks: LockSet) => T | PromiseLike<T>): Promise<T>;
+  /**
    * Waits for the lock, and runs `work` unless it has already succeeded with this key. Returns whether it has run here.
    * A run that fails, is aborted or loses its lock isn't recorded, so the next call repeats it.
    * If a fenced transaction of the run has written and is still open, its commit records the run and releases the lock.
@@ -66,6 +80,13 @@ export interface Client {
    * The holder can change at any moment, so use the result to find a leader, and never to permit a write.
    */
   holder(name: string, options?: { signal?: AbortSignal | undefined }): Promise<Holder | null>;
+  /**
+   * Yields the current result of {@link holder}, and then each different one. A slow loop skips to the latest holder.
+   * It continues through any outage, and never goes back to an older token. It needs nodes of version 0.5.0 or newer.
+   * `break` and `return()` end it at once, and `signal` makes it throw the signal's reason.
+   * It keeps the process alive only while you wait for the next holder.
+   */
+  observe(name: string, options?: { signal?: AbortSignal | undefined }): AsyncGenerator<Holder | null, void, undefined>;
   /** Asks a node for the ID of its cluster. */
   clusterId(options?: { signal?: AbortSignal | undefined }): Promise<string>;
   /**
@@ -121,6 +142,14 @@ export interface Lock extends AsyncDisposable {
    * expires.
    * Further calls do nothing.
    */
+  unlock(): Promise<void>;
+}
+
+/** The locks of one request. They are lost and released together, so `signal`, `check` and `unlock` of any one cover them all. */
+export interface LockSet extends Pick<Lock, "signal" | "check">, AsyncDisposable {
+  /** Returns one of the locks, with its own token and sequencer. Throws if the request didn't include it. */
+  get(name: string): Lock;
+  /** Releases all locks like {@link Lock.unlock}. Call it after a loss too, because some of the locks may still be held. */
   unlock(): Promise<void>;
 }
 

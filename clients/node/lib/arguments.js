@@ -7,6 +7,7 @@ import { badArgument } from "./errors.js";
 const TIMEOUT_MAX_MS = 2 ** 31 - 1;
 /** The nodes have the same limits. */
 const HOLD_MAX_RANGE_MS = { min: 1_000, max: 30 * 86_400_000 };
+export const LOCKS_MAX = 64;
 
 export const ONCE_OPTIONS = ["timeout", "signal", "metadata", "lockDelay", "holdMax"];
 export const LOCK_OPTIONS = [...ONCE_OPTIONS, "capacity", "shared"];
@@ -29,6 +30,42 @@ export function requestOf(name, options, known) {
     lock_delay_ms: lockDelay,
     hold_max_ms: holdMax && Math.round(holdMax),
   };
+}
+
+/**
+ * Returns the acquire request for a call of `lockAll`, without its number.
+ * @param {readonly string[]} names @param {import("../index.d.ts").LockSetOptions & { capacity?: number }} options
+ * @returns {import("./types.d.ts").AcquireRequest}
+ */
+export function requestOfAll(names, options) {
+  if (options?.capacity !== undefined) throw badArgument("a request for several locks cannot have a capacity");
+  checkOptions(options, [...ONCE_OPTIONS, "shared"]);
+  const { shared, ...common } = options;
+  const further = typeof shared === "boolean" ? [] : shared ?? [];
+  if (!Array.isArray(names)) throw badArgument('the names of the locks must be an array, such as ["a", "b"]');
+  if (!Array.isArray(further)) throw badArgument("shared must be true, false or an array of further lock names");
+  checkNames([...names, ...further]);
+  const locks = [
+    ...names.map((lock) => ({ lock, mode: shared === true ? "shared" : "exclusive" })),
+    ...further.map((lock) => ({ lock, mode: "shared" })),
+  ];
+  return { ...requestOf("", common, ONCE_OPTIONS), lock: undefined, mode: undefined, locks };
+}
+
+/** @param {unknown[]} names */
+function checkNames(names) {
+  if (names.length === 0 || names.length > LOCKS_MAX) {
+    throw badArgument(`a request must have between 1 and ${LOCKS_MAX} locks, but has ${names.length}`);
+  }
+  names.forEach(checkName);
+  const repeated = names.find((name, position) => names.indexOf(name) !== position);
+  if (repeated !== undefined) throw badArgument(`the request lists the lock ${repeated} twice`);
+}
+
+/** Rejects only what the nodes couldn't parse. They check the rest. @param {unknown} name */
+export function checkName(name) {
+  if (typeof name !== "string") throw badArgument(`the name of a lock must be a string, but has the type ${typeof name}`);
+  if (/\p{Cs}/u.test(name)) throw badArgument("the name of the lock has half of a surrogate pair");
 }
 
 /**

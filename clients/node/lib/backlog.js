@@ -76,13 +76,15 @@ export class Backlog {
 
   /** @param {number} count */
   #takeAcquires(count) {
+    /** @type {Added[]} */
     const taken = [];
     let bytes = 0;
     let seen = 0;
     for (; seen < this.acquires.length && taken.length < count; seen++) {
       const acquisition = this.acquires[seen];
-      // A poll may have brought the grant while the request waited for its repetition.
-      if (!isActive(acquisition) || acquisition.grant) continue;
+      if (!isActive(acquisition) || acquisition.loss) continue;
+      // A poll may have brought a single lock's grant meanwhile. Several polls may have asked for the grants of a set.
+      if (acquisition.isSet ? taken.includes(acquisition) : acquisition.grant) continue;
       bytes += Buffer.byteLength(acquisition.fields);
       if (bytes > BATCH_BYTES_MAX && taken.length > 0) break;
       taken.push(acquisition);

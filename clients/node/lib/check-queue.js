@@ -3,9 +3,10 @@
 
 import { clearTimeout, nextTurn, setTimeout, steadyNow } from "./clock.js";
 import { CALL_TIMEOUT_MS, renewHedgeDelay } from "./cluster.js";
-import { PalisadeError, UNAVAILABLE, unreachable } from "./errors.js";
+import { copyOf, UNAVAILABLE, unreachable } from "./errors.js";
 import { onAbort } from "./signals.js";
 
+/** @import { PalisadeError } from "./errors.js" */
 /** @import { Bodies, Cluster } from "./types.d.ts" */
 /** @typedef {Bodies["check_sequencer"]["result"]} Result */
 /** @typedef {{ request: string, isDone: boolean, succeed: (result: Result) => void, fail: (error: unknown) => void }} Check */
@@ -151,9 +152,4 @@ function newCheck(request) {
     check.fail = reject;
   });
   return { check, outcome };
-}
-
-/** Each caller gets its own error, because frameworks add request details to it. @param {PalisadeError} error */
-function copyOf({ code, detail, advice }) {
-  return new PalisadeError(code, detail, advice);
 }

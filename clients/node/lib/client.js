@@ -4,8 +4,17 @@
 import { hostname } from "node:os";
 import { basename } from "node:path";
 import process from "node:process";
-import { Acquisition } from "./acquisition.js";
-import { checkOptions, checkTime, checkWork, LOCK_OPTIONS, ONCE_OPTIONS, requestOf } from "./arguments.js";
+import { Acquisition, namesOf } from "./acquisition.js";
+import {
+  checkName,
+  checkOptions,
+  checkTime,
+  checkWork,
+  LOCK_OPTIONS,
+  ONCE_OPTIONS,
+  requestOf,
+  requestOfAll,
+} from "./arguments.js";
 import { Calls, waitUntil } from "./calls.js";
 import { CheckQueue } from "./check-queue.js";
 import { checkSequencer } from "./check.js";
@@ -13,7 +22,10 @@ import { clearTimeout, setTimeout, steadyNow } from "./clock.js";
 import { CALL_TIMEOUT_MS, Cluster } from "./cluster.js";
 import { badArgument, LockLost, LockTimeout, unwrapLoss } from "./errors.js";
 import { askClusterId } from "./hold.js";
+import { HolderPoll } from "./holder-poll.js";
+import { LockSet } from "./lock-set.js";
 import { Lock } from "./lock.js";
+import { observe } from "./observer.js";
 import { Attempt, checkKey, labeled } from "./once.js";
 import { PendingRuns } from "./pending-runs.js";
 import { mayWaitForItself, runHolding, warnOfSelfWait } from "./self-wait.js";
@@ -49,6 +61,7 @@ class Client {
   #name;
   #calls;
   #checks;
+  #holderPoll;
   #pendingRuns;
   /** The latest session. */
   #session;
@@ -60,6 +73,7 @@ class Client {
     this.#name = name;
     this.#calls = new Calls(this.#cluster, ttl);
     this.#checks = new CheckQueue(this.#cluster, ttl);
+    this.#holderPoll = new HolderPoll(this.#cluster, ttl);
   }
 
   async lock(name, options = {}) {
@@ -71,17 +85,18 @@ class Client {
     checkWork("withLock", work);
     // This lock isn't watched. Work that waits forever on purpose can become garbage, and must keep its lock.
     const acquisition = await this.#acquire(requestOf(name, options, LOCK_OPTIONS), options);
-    const lock = new Lock(acquisition);
-    let result;
-    try {
-      result = await runHolding(acquisition, () => work(lock));
-    } catch (error) {
-      // The caller gets the error of the work, even if the release fails too.
-      await lock.unlock().catch(() => {});
-      throw unwrapLoss(error);
-    }
-    await lock[Symbol.asyncDispose]();
-    return result;
+    return await runAndUnlock(acquisition, new Lock(acquisition), work);
+  }
+
+  async lockAll(names, options = {}) {
+    return LockSet.watched(await this.#acquire(requestOfAll(names, options), options));
+  }
+
+  async withLocks(names, options = {}, work) {
+    if (work === undefined) [options, work] = [{}, options];
+    checkWork("withLocks", work);
+    const acquisition = await this.#acquire(requestOfAll(names, options), options);
+    return await runAndUnlock(acquisition, new LockSet(acquisition), work);
   }
 
   async once(name, key, options = {}, work) {
@@ -104,6 +119,12 @@ class Client {
     return holder ? { token: holder.token, client: holder.client, metadata: holder.metadata } : null;
   }
 
+  observe(name, options = {}) {
+    checkName(name);
+    checkOptions(options, ["signal"]);
+    return observe(this.#holderPoll, name, options.signal);
+  }
+
   async clusterId(options = {}) {
     checkOptions(options, ["signal"]);
     return await askClusterId(this.#calls, options.signal);
@@ -115,7 +136,7 @@ class Client {
 
   /** Returns an acquisition that holds its lock. */
   async #acquire(request, { timeout = Infinity, signal }, { isJob = false, isPatient = false } = {}) {
-    if (this.#pendingRuns.has(request.lock)) await this.#pendingRuns.waitFor(request.lock, { timeout });
+    for (const name of namesOf(request)) if (this.#pendingRuns.has(name)) await this.#pendingRuns.waitFor(name, { timeout });
     if (signal?.aborted) throw signal.reason;
     const deadline = deadlineAfter(timeout);
     let session, acquisition, expired, timer;
@@ -123,7 +144,8 @@ class Client {
     const giveUp = () => session.giveUp(acquisition);
     // Callers take a LockTimeout to mean that another client does the work, so the cluster must have said that.
     const expire = () => {
-      expired = new LockTimeout("WAIT_TIMED_OUT", `${request.lock} wasn't granted within ${timeout} ms`);
+      const verb = acquisition.isSet ? "weren't" : "wasn't";
+      expired = new LockTimeout("WAIT_TIMED_OUT", `${acquisition.name} ${verb} granted within ${timeout} ms`);
       timer = setTimeout(giveUp, CONFIRM_MS);
       session.timeOut(acquisition, expired);
     };
@@ -157,6 +179,20 @@ class Client {
     }
     return this.#session;
   }
+}
+
+/** Passes a `Lock` or a `LockSet` to the work, and returns the result after the release. */
+async function runAndUnlock(acquisition, handle, work) {
+  let result;
+  try {
+    result = await runHolding(acquisition, () => work(handle));
+  } catch (error) {
+    // The caller gets the error of the work, even if the release fails too.
+    await handle.unlock().catch(() => {});
+    throw unwrapLoss(error);
+  }
+  await handle[Symbol.asyncDispose]();
+  return result;
 }
 
 /** Returns when a call with this timeout must have ended, on the steady clock. */

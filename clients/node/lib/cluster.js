@@ -183,7 +183,7 @@ export class Cluster {
   #watchOutage(attempts, firstNode, waiter, dueAt) {
     const since = Math.min(dueAt, now().steady);
     const explain = () => this.#explain(attempts, firstNode, now().steady - since);
-    return this.outage.watch(since, () => attempts.willGiveUp() ? undefined : waiter(), explain);
+    return this.outage.watch(since, () => attempts.willGiveUp ? undefined : waiter(), explain);
   }
 
   /** Returns why a call has had no response for this long. */
@@ -229,6 +229,8 @@ class Attempts {
   #refusedSince;
   /** How long the call continues in that state, unless most nodes deny access. */
   #outageMax;
+  /** True if the call fails soon unless a node stops refusing it. */
+  willGiveUp = false;
 
   constructor(nodes, outlastsOutages) {
     this.#nodes = nodes.map((node) => ({ ...node, copies: 0, openCopies: 0 }));
@@ -272,11 +274,6 @@ class Attempts {
     return node.copies > 1 && !this.#nodes.some((each) => each.isFromCluster);
   }
 
-  /** Returns whether the call fails soon unless a node stops refusing it. */
-  willGiveUp() {
-    return this.#refusedSince !== undefined && this.#outageMax < Infinity;
-  }
-
   /** Records a failed copy. Returns an error if the call must end. */
   fail(node, { error, status, mayHaveArrived, isFromCluster }, hasWaited) {
     Object.assign(node, { error, status, isFromCluster, openCopies: node.openCopies - 1 });
@@ -287,12 +284,14 @@ class Attempts {
     const errors = this.#nodes.filter((each) => !each.tokenBase || each.status).map((each) => each.error);
     if (!errors.every((each) => isDenial(each) || each?.code === UNAVAILABLE)) {
       this.#refusedSince = undefined;
+      this.willGiveUp = false;
       return undefined;
     }
     this.#refusedSince ??= now().steady;
     // Denials end the call early only if they come from most nodes. Otherwise one endpoint of a wrong cluster would end a wait
     // while the right nodes restart. Only a new denial ends it, because the access token may have been replaced since the others.
     const limit = isDenial(error) && errors.filter(isDenial).length > errors.length / 2 ? REFUSAL_MAX_MS : this.#outageMax;
+    this.willGiveUp = limit < Infinity;
     return now().steady - this.#refusedSince >= limit ? this.clearestError() : undefined;
   }
 

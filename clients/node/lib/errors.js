@@ -30,11 +30,22 @@ export function isLoss(status, title) {
 }
 
 /** Returns the error for a problem document. */
-export function errorOf({ status, title, detail, advice }) {
+export function errorOf({ status, title, detail, advice }, operation = "") {
   if (title === "UNKNOWN_CALL") advice = "This client needs newer nodes, so upgrade the nodes first.";
   if (/unknown field `(hold_max_ms|start)`/.test(detail)) advice = "holdMax needs newer nodes, so upgrade the nodes first.";
+  if (/unknown field `locks`|"locks" is unknown/.test(detail)) {
+    advice = "Upgrade the nodes to 0.5.0 or newer to acquire several locks at once.";
+  }
+  if (title === "UNKNOWN_CALL" && operation === "observe_holders") {
+    advice = "Upgrade the nodes to 0.5.0 or newer to observe a lock.";
+  }
   const Kind = isLoss(status, title) ? LockLost : NOT_FREE.includes(title) ? LockTimeout : PalisadeError;
   return new Kind(title, detail, advice);
+}
+
+/** Each caller gets its own error, because frameworks add request details to it. */
+export function copyOf({ code, detail, advice }) {
+  return new PalisadeError(code, detail, advice);
 }
 
 export function lostLock(detail) {

@@ -26,14 +26,16 @@ export class Lock {
   static #slot = Lock.#describeField("slot");
 
   #acquisition;
-  /** The promise of the first call of `unlock`. */
-  #unlocking;
-  #isReleased = false;
+  #position;
+  #set;
   #grant;
 
-  constructor(acquisition) {
+  /** A lock of a `LockSet` gets its position in the request, and the set. */
+  constructor(acquisition, position = 0, set) {
     this.#acquisition = acquisition;
-    this.name = acquisition.name;
+    this.#position = position;
+    this.#set = set;
+    this.name = acquisition.names[position];
     Object.defineProperty(this, "token", Lock.#token);
     Object.defineProperty(this, "slot", Lock.#slot);
   }
@@ -50,14 +52,14 @@ export class Lock {
       enumerable: true,
       configurable: true,
       get() {
-        return this.#keep().grant[field];
+        return this.#keep().grants[this.#position][field];
       },
     };
   }
 
   /** This isn't an own property, so that logging the lock doesn't print the sequencer. */
   get sequencer() {
-    return this.#keep().grant.sequencer;
+    return this.#keep().grants[this.#position].sequencer;
   }
 
   get signal() {
@@ -77,13 +79,15 @@ export class Lock {
   async unlock() {
     // This can run the signal's listeners, and they can unlock too.
     const isHeld = this.remaining > 0;
-    if (this.#unlocking) return void (await this.#unlocking);
-    // A lost lock isn't released: its last writes may still be on their way, and a release would skip the lock-delay.
-    this.#unlocking = isHeld ? this.#release() : Promise.resolve(this.#reason());
+    const acquisition = this.#acquisition;
+    if (acquisition.unlocking) return void (await acquisition.unlocking);
+    // A lost lock isn't released: its last writes may still be on their way, and a release would skip the lock-delay. But a set
+    // that has lost some of its locks is still active, and the others must be released.
+    acquisition.unlocking = acquisition.session.isActive(acquisition) ? this.#release() : Promise.resolve(this.#reason());
     // The request is sent after this has run the signal's listeners, which tell the work to stop.
-    this.#acquisition.controller?.abort(this.#reason());
-    const error = await this.#unlocking;
-    if (!isHeld) await this.#acquisition.session.poller.pauseReport;
+    acquisition.controller?.abort(this.#reason());
+    const error = await acquisition.unlocking;
+    if (!isHeld) await acquisition.session.poller.pauseReport;
     if (error) throw error;
   }
 
@@ -100,25 +104,26 @@ export class Lock {
 
   [GRANT]() {
     const acquisition = this.#keep();
-    const { name, grant, session, isShared } = acquisition;
+    const { session } = acquisition;
+    const grant = acquisition.grants[this.#position];
     return this.#grant ??= {
-      name,
+      name: acquisition.names[this.#position],
       token: grant.token,
       slot: grant.slot,
       sequencer: grant.sequencer,
       client: session.clientName ?? "",
-      isShared,
+      isShared: acquisition.modes[this.#position] === "shared",
       isAfterRelease: acquisition.isAfterRelease,
       cluster: () => session.cluster,
       check: () => this.check(),
-      isReleased: () => this.#isReleased,
+      isReleased: () => acquisition.isReleased,
       lose: (reason) => session.loseStale(acquisition, reason),
     };
   }
 
   [inspect.custom](_depth, options) {
-    const { name, grant } = this.#acquisition;
-    return `Lock ${inspect({ name, token: grant.token, slot: grant.slot }, options)}`;
+    const { token, slot } = this.#acquisition.grants[this.#position];
+    return `Lock ${inspect({ name: this.name, token, slot }, options)}`;
   }
 
   /** A program may keep only the token or the signal, and rely on the lock for as long as it runs. */
@@ -128,20 +133,21 @@ export class Lock {
   }
 
   #reason() {
-    return this.#acquisition.loss ?? new LockLost("UNLOCKED", `${this.name} was already unlocked`);
+    return this.#acquisition.loss ??
+      new LockLost("UNLOCKED", `${this.#acquisition.name} ${this.#set ? "were" : "was"} already unlocked`);
   }
 
   /** Resolves with an error, or with undefined after a success. */
   async #release() {
-    const { session, finish, released } = this.#acquisition;
-    const giveUp = () => finish(unreachable(`no node acknowledged the release of ${this.name} within ${CALL_TIMEOUT_MS} ms`));
+    const { session, name, loss, finish, released } = this.#acquisition;
+    const giveUp = () => finish(unreachable(`no node acknowledged the release of ${name} within ${CALL_TIMEOUT_MS} ms`));
     const timer = setTimeout(giveUp, RELEASE_MS_MAX);
-    this.#isReleased = true;
-    unwatch(this);
+    this.#acquisition.isReleased = !loss;
+    unwatch(this.#set ?? this);
     session.release(this.#acquisition);
     const error = await released.finally(() => clearTimeout(timer));
     // The answer can be the first sign of a loss, and a lost hold must keep failing the scopes inside its own.
-    if (error instanceof LockLost) this.#isReleased = false;
-    return error;
+    if (error instanceof LockLost) this.#acquisition.isReleased = false;
+    return loss ?? error;
   }
 }

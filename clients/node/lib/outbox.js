@@ -117,10 +117,7 @@ export class Outbox {
     const fields = {
       key,
       close,
-      release: releases.map(({ number, isHeld, grant }) => ({
-        number,
-        token: isHeld ? /** @type {Granted} */ (grant).token : 0,
-      })),
+      release: releases.map(({ number, releaseToken }) => ({ number, token: releaseToken })),
       // Older nodes refuse this field even if it is empty.
       start: starts.length > 0 ? starts.map(({ number, grant }) => ({ number, token: grant.token })) : undefined,
       first_incomplete: firstIncomplete?.number ?? nextNumber,
@@ -139,7 +136,8 @@ export class Outbox {
     const { granted, queued = [], failed = [], after_release, safe_ms } = response.body;
     if (safe_ms) session.poller.extend(new Lease(response));
     session.noteReleases(after_release);
-    for (const state of [...granted, ...queued]) session.update(state);
+    for (const grants of groupByRequest(granted)) session.update(grants);
+    for (const wait of queued) session.update([wait]);
     /** @type {Map<number | undefined, Outcome>} */
     const failures = new Map();
     for (const failure of failed) {
@@ -179,6 +177,7 @@ export class Outbox {
     const action = decide(kind, outcome);
     // The error of a restart is a LockLost, after which the caller acquires again.
     if (action === "fail" || action === "restart") this.#session.fail(acquisition, outcome.error);
+    if (action === "restart" && acquisition.isSet && acquisition.isHeld) this.#session.loseSet(acquisition, outcome.error);
     if (action !== "repeat") return false;
     if (outcome.scope === "call") acquisition.isPatient = true;
     // Each call can end just before it would warn by itself.
@@ -216,4 +215,16 @@ export class Outbox {
   #giveUp({ name }, { code, detail }) {
     this.#session.abandon(lostLock(`the client gave up its session, because it could not release ${name} (${code}: ${detail})`));
   }
+}
+
+/** A response lists the grants of one request consecutively. @param {Granted[]} granted */
+function groupByRequest(granted) {
+  /** @type {Granted[][]} */
+  const groups = [];
+  for (const grant of granted) {
+    const last = groups.at(-1);
+    if (last?.[0].number === grant.number) last.push(grant);
+    else groups.push([grant]);
+  }
+  return groups;
 }

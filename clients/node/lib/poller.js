@@ -91,6 +91,11 @@ export class Poller {
     return true;
   }
 
+  /** Checks a new grant of a set again if a poll with the news of a break has overtaken it. @param {Added} acquisition */
+  confirmSet({ isSet, index, number }) {
+    if (isSet && index <= this.#active.index) this.#fetchGrants(number);
+  }
+
   /** Keeps one poll open while the session has waiters. */
   async awaitGrants() {
     if (this.#isPolling) return;
@@ -175,12 +180,24 @@ export class Poller {
       for (const acquisition of session.acquisitions.values()) this.loseIfGone(acquisition);
     }
     session.noteReleases(response.body.after_release);
-    for (const grant of granted) session.update(grant);
-    for (const acquisition of also_granted.map((number) => session.acquisitions.get(number))) {
-      if (acquisition && !acquisition.grant) session.outbox.acquire(acquisition);
+    for (const grant of granted) {
+      // A poll has only one of a set's grants.
+      if (session.acquisitions.get(grant.number)?.isSet) this.#fetchGrants(grant.number);
+      else session.update([grant]);
+    }
+    for (const number of also_granted) this.#fetchGrants(number);
+    // A set stays active if an admin breaks only some of its locks, but then its request fails.
+    for (const { number, isSet, grant } of active ? session.acquisitions.values() : []) {
+      if (isSet && grant) this.#fetchGrants(number);
     }
     this.#after = Math.max(this.#after, index);
     if (safe_ms) this.extend(new Lease(response));
     session.deliver();
+  }
+
+  /** Repeats an acquire request, unless it can bring nothing new. @param {number} number */
+  #fetchGrants(number) {
+    const acquisition = this.#session.acquisitions.get(number);
+    if (acquisition && (acquisition.isSet || !acquisition.grant)) this.#session.outbox.acquire(acquisition);
   }
 }

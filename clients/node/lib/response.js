@@ -11,7 +11,7 @@ export function decode(endpoint, status, text, operation) {
   const body = parse(text);
   if (status === 200 && isSuccess(body, operation)) return { body };
   if (status >= 400 && typeof body?.title === "string") {
-    const error = errorOf({ ...body, status });
+    const error = errorOf({ ...body, status }, operation);
     return { error, status, isFinal: status < 500 && status !== 429 && !isDenial(error), mayHaveArrived: status >= 500 };
   }
   if (status === 413) {
@@ -46,12 +46,18 @@ function isSuccess(body, operation) {
   if (operation === "check_sequencer") return typeof body?.result?.message === "string";
   if (operation === "check") return isListOfObjects(body?.results) && typeof body.results[0]?.message === "string";
   if (operation === "report_rejections") return isListOfObjects([body]);
+  if (body?.addresses && !isListOfTexts(body.addresses.members)) return false;
+  if (operation === "observe_holders") return isObservation(body);
   if (body?.lock) return isListOfObjects(body.lock.slots);
   if (body?.revision) return true;
-  const { granted, queued = [], failed = [], also_granted = [], active, addresses } = body ?? {};
+  const { granted, queued = [], failed = [], also_granted = [], active } = body ?? {};
   if (active && !Array.isArray(active.numbers)) return false;
-  if (addresses && !isListOfTexts(addresses.members)) return false;
   return isListOfObjects(granted) && isListOfObjects(queued) && isListOfObjects(failed) && Array.isArray(also_granted);
+}
+
+/** @param {any} body */
+function isObservation(body) {
+  return typeof body?.index === "number" && isListOfObjects(body.changed) && isListOfObjects(body.failed ?? []);
 }
 
 /** @param {unknown} list */

@@ -68,7 +68,7 @@ export class Session {
     const at = now();
     const lease = this.poller.check(at);
     this.loseIfOverdue(acquisition, at);
-    return this.isActive(acquisition) ? Math.min(lease, acquisition.untilDeadline(at)) : 0;
+    return this.isActive(acquisition) && !acquisition.loss ? Math.min(lease, acquisition.untilDeadline(at)) : 0;
   }
 
   /** Ends a wait with the error `timeout`, as soon as the cluster has said that the lock is busy. */
@@ -125,9 +125,17 @@ export class Session {
     acquisition.controller?.abort(acquisition.loss);
   }
 
+  /** Reports all locks of a set as lost. The work may still use the remaining ones, so they stay held until `unlock`. */
+  loseSet(acquisition, reason) {
+    if (!this.isActive(acquisition) || this.loseIfOverdue(acquisition, now())) return;
+    noteLoss(acquisition, reason);
+    acquisition.controller?.abort(acquisition.loss);
+  }
+
   /** Ends a hold whose token a fence has rejected. If the cluster still has it, the session's other locks must not keep it alive. */
   loseStale(acquisition, reason) {
     if (!this.isActive(acquisition)) return;
+    if (acquisition.isSet) return this.loseSet(acquisition, reason);
     if (this.acquisitions.size === 1) return this.abandon(reason);
     this.lose(acquisition, reason);
     this.outbox.release(acquisition);
@@ -149,18 +157,20 @@ export class Session {
     }
   }
 
-  /** Applies what a response says about one acquisition. Responses can overtake each other. */
-  update(state) {
+  /** Applies what a response says about one acquisition: its wait, or all its grants. Responses can overtake each other. */
+  update(states) {
+    const [state] = states;
     const acquisition = this.acquisitions.get(state.number);
     // During a rotation of the cluster key, the nodes repeat each grant with a new sequencer.
-    if (acquisition?.grant && state.token) acquisition.grant = state;
+    if (acquisition?.grant && state.token) acquisition.grants = states;
     if (!acquisition || acquisition.grant) return;
     acquisition.index = state.index;
     acquisition.isPatient = true;
     if (this.poller.loseIfGone(acquisition)) return;
     if (state.token) {
-      acquisition.grant = state;
+      acquisition.grants = states;
       this.waiters.delete(acquisition);
+      this.poller.confirmSet(acquisition);
       if (acquisition.holdMax) this.outbox.start(acquisition);
       else this.offer(acquisition);
     } else if (acquisition.timeout) {
@@ -200,8 +210,7 @@ export class Session {
   #end(acquisition, reason) {
     if (!acquisition.isHeld) return this.fail(acquisition, reason);
     this.#remove(acquisition);
-    const { name, grant } = acquisition;
-    acquisition.loss = new LockLost(reason.code, `lost ${name} (token ${grant.token}): ${reason.detail}`, reason.advice);
+    noteLoss(acquisition, reason);
   }
 
   #wasJustUsed() {
@@ -215,4 +224,10 @@ export class Session {
     if (acquisition.isHeld) this.holds--;
     this.#usedAt = steadyNow();
   }
+}
+
+/** Keeps the first reason, because a set can lose one lock and later the others. */
+function noteLoss(acquisition, { code, detail, advice }) {
+  const locks = acquisition.names.map((name, position) => `${name} (token ${acquisition.grants[position].token})`);
+  acquisition.loss ??= new LockLost(code, `lost ${locks.join(", ")}: ${detail}`, advice);
 }

@@ -56,6 +56,18 @@ export interface Limits {
   wait?: number;
 }
 
+/** An acquire request of a batch, without its number. It has either `lock` or `locks`. */
+export interface AcquireRequest {
+  lock?: string;
+  mode?: string;
+  locks?: { lock: string; mode: string }[];
+  wait: boolean;
+  capacity?: number;
+  metadata?: string;
+  lock_delay_ms?: number;
+  hold_max_ms?: number;
+}
+
 /** A reading of both clocks of lease.js. */
 export type Moment = { steady: number; overall: number };
 
@@ -77,6 +89,11 @@ export interface Bodies {
     also_granted?: number[];
     after_release?: number[];
     safe_ms?: number;
+  };
+  observe_holders: {
+    index: number;
+    changed: { lock: string; version: string; holder: import("../index.d.ts").Holder | null }[];
+    failed?: (Omit<Failed, "number"> & { lock: string })[];
   };
   get_lock: { lock: { token: number; slots: { slot: number; checkpoint?: string }[] } };
   get_status: { cluster_id: string };

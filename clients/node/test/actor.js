@@ -20,6 +20,20 @@ const commands = {
     watch(command.id, lock);
     return { token: lock.token, slot: lock.slot, sequencer: lock.sequencer };
   },
+  async lock_all(command) {
+    const namesOf = (locks) => locks.map(({ name }) => name);
+    const exclusive = namesOf(command.locks.filter(({ shared }) => !shared));
+    const shared = namesOf(command.locks.filter(({ shared }) => shared));
+    const set = await client.lockAll(exclusive, { ...optionsOf(command), shared });
+    watch(command.id, set);
+    return {
+      locks: namesOf(command.locks).map((name) => ({ name, token: set.get(name).token, sequencer: set.get(name).sequencer })),
+    };
+  },
+  async observe({ id, name }) {
+    const { signal } = optionsOf({ id });
+    for await (const holder of client.observe(name, { signal })) printJSON({ event: "holder", observer: id, holder });
+  },
   once(command) {
     return new Promise((answer, fail) => {
       const job = {};
@@ -40,7 +54,7 @@ const commands = {
     await job.result;
   },
   cancel: ({ of }) => waits.get(of)?.abort(),
-  check: ({ lock }) => locks.get(lock).check(),
+  check: (command) => lockOf(command).check(),
   unlock: ({ lock }) => locks.get(lock).unlock(),
   holder: async ({ name }) => ({ holder: await client.holder(name) }),
   check_sequencer: async ({ id, timeout_ms, request: { sequencer, lock, ...options } }) => {
@@ -62,8 +76,12 @@ const commands = {
     await Promise.all(Array.from({ length: workers }, work));
     return { checks, elapsed_ms: Date.now() - began };
   },
-  sequencer: ({ lock }) => ({ sequencer: locks.get(lock).sequencer }),
+  sequencer: (command) => ({ sequencer: lockOf(command).sequencer }),
 };
+
+function lockOf({ lock, name }) {
+  return name === undefined ? locks.get(lock) : locks.get(lock).get(name);
+}
 
 function optionsOf({ id, timeout_ms, metadata, lock_delay_ms, hold_max_ms }) {
   waits.set(id, new AbortController());

@@ -27,6 +27,7 @@ async function hangingNode(t) {
 const CALLS = {
   check: 'client.check("text", "exit", { signal })',
   lock: 'client.lock("exit", { signal })',
+  observe: 'client.observe("exit", { signal }).next()',
   holder: 'client.holder("exit", { signal })',
 };
 
@@ -44,6 +45,10 @@ describe("an aborted call doesn't delay the exit", { concurrency: 2 }, () => {
       });
     }
   }
+});
+
+test("an observer that the program has dropped doesn't delay the exit", async (t) => {
+  await exitsPromptly(t, `await connect().observe("exit").next();`);
 });
 
 test("the probes of other nodes don't delay the exit", async (t) => {

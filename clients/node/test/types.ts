@@ -13,6 +13,12 @@ const options = { timeout: 0, signal: lock.signal, capacity: 3, shared: false, m
 client.withLock("a", options, (held) => held.slot + held.remaining) satisfies Promise<number>;
 client.withLock("a", (held) => Promise.resolve(held.sequencer)) satisfies Promise<string>;
 
+await using locks = await client.lockAll(["a", "b"], { shared: ["c"], timeout: 0 });
+await save(locks.get("a"));
+client.withLocks(["a", "b"], { shared: true }, (held) => held.get("b").token) satisfies Promise<number>;
+for await (const holder of client.observe("a", { signal: locks.signal })) holder satisfies Holder | null;
+await client.observe("a").return();
+
 client.once("a", "2026-12", (run) => save(run)) satisfies Promise<boolean>;
 client.once("a", "2026-12", { holdMax: 60_000, timeout: 0 }, (run) => run.idempotencyKey.length) satisfies Promise<boolean>;
 
@@ -32,6 +38,10 @@ client.once("a", "2026-12", { capacity: 2 }, () => {});
 client.once("a", "2026-12", (run) => run.unlock());
 // @ts-expect-error The result is null if the lock has no holder.
 client.holder("a") satisfies Promise<Holder>;
+// @ts-expect-error A set needs a list of names.
+client.lockAll("a");
+// @ts-expect-error A set has no semaphores.
+client.lockAll(["a"], { capacity: 2 });
 // @ts-expect-error Times are numbers.
 await client.lock("a", { timeout: "30s" });
 

@@ -19,9 +19,16 @@ function abortOnWarning(warnings) {
 
 test("a lock call whose packets are dropped warns and keeps waiting", async (t) => {
   const warnings = collectWarnings(t);
-  const silent = connect({ endpoints: [await blackHole(t)] });
+  const silent = connect({ endpoints: [await blackHole(t)], ttl: 30_000 });
   await assert.rejects(silent.lock("dropped", { signal: abortOnWarning(warnings) }), { name: "AbortError" });
   assert.match(warnings.join(), /^the request for dropped is waiting for the cluster: /);
+});
+
+test("an observer whose packets are dropped warns and keeps waiting", async (t) => {
+  const warnings = collectWarnings(t);
+  const silent = connect({ endpoints: [await blackHole(t)], ttl: 600_000 });
+  await assert.rejects(silent.observe("dropped", { signal: abortOnWarning(warnings) }).next(), { name: "AbortError" });
+  assert.match(warnings.join(), /^the observer of dropped is waiting for the cluster: /);
 });
 
 test("queued waiters share one warning for each outage", async (t) => {
@@ -58,6 +65,9 @@ test("neither a long queue nor a call that fails is an outage", async (t) => {
 const SELF_WAITS = {
   "exclusive inside shared": (name, signal) => client.withLock(name, { shared: true }, () => client.lock(name, { signal })),
   "another client in a job": (name, signal) => client.once(name, "a", () => connect().withLock(name, { signal }, assert.fail)),
+  "a set inside a lock": (name, signal) => client.withLock(name, () => client.lockAll([`${name}/free`, name], { signal })),
+  "a lock inside a set": (name, signal) =>
+    client.withLocks([`${name}/first`], { shared: [name] }, () => client.lock(name, { signal })),
   "deep inside a fenced scope": (name, signal) => {
     const descend = async (depth) => await (depth > 0 ? Promise.all([descend(depth - 1)]) : client.lock(name, { signal }));
     return client.withLock(name, (lock) => Fence.postgres(name).attach(lock, () => descend(30)));

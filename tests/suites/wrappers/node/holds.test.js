@@ -107,6 +107,23 @@ test("a rejection spares another lock with the same token", only("postgres"), as
   outer.check();
 });
 
+test("a lock of a lost set can't write after a successor's claim", async (t) => {
+  const [first, second, shared] = ["first", "second", "shared"].map((name) => `holds/${store}-set-${name}`);
+  const locks = await connect({ ttl: 600_000 }).lockAll([first, second], { shared: [shared], lockDelay: 0 });
+  t.after(() => locks.unlock().catch(() => {}));
+  await fence.attach(locks.get(second), write);
+  await assert.rejects(fence.attach(locks.get(shared), write), { code: "WRONG_MODE" });
+  // With its long TTL, the client doesn't hear of the break, so only the database can reject the write.
+  execFileSync(process.env.PALISADE_BIN, ["admin", "break", second, "--yes", "--lock-delay", "0s"], { stdio: "ignore" });
+  await client.withLock(second, (successor) => fence.attach(successor, write));
+  await assert.rejects(fence.attach(locks.get(second), write), { code: "STALE", lock: second });
+  await assert.rejects(fence.attach(locks.get(first), write), { name: "LockLost" });
+  assert.equal(await count(), 2);
+  assert.notEqual(await client.holder(first), null);
+  await assert.rejects(locks.unlock(), { name: "LockLost" });
+  assert.equal(await client.holder(first), null);
+});
+
 test("an outer hold that the fence doesn't cover is ignored", async (t) => {
   const [outer, inner] = [await lock(t, { prefix: "other" }), await lock(t)];
   await overtake(outer);

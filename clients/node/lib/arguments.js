@@ -6,7 +6,7 @@ import { badArgument } from "./errors.js";
 /** The longest delay that `setTimeout` supports. With a longer one, the timer would fire immediately. */
 const TIMEOUT_MAX_MS = 2 ** 31 - 1;
 /** The nodes have the same limits. */
-const HOLD_MAX_RANGE_MS = { min: 1_000, max: 30 * 86_400_000 };
+export const HOLD_MAX_RANGE_MS = { min: 1_000, max: 30 * 86_400_000 };
 export const LOCKS_MAX = 64;
 
 export const ONCE_OPTIONS = ["timeout", "signal", "metadata", "lockDelay", "holdMax"];

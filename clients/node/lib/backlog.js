@@ -9,10 +9,10 @@ import { steadyNow } from "./clock.js";
 /** @typedef {{ releases: Added[], starts: WithGrant[], acquires: Added[] }} Batch */
 
 /** These keep a batch within the default limits of a node. */
-const REQUESTS_MAX = 1_024;
-const RELEASES_MAX = 512;
-const ACQUIRES_MAX = 256;
-const BATCH_BYTES_MAX = 128 << 10;
+export const REQUESTS_MAX = 1_024;
+export const RELEASES_MAX = 512;
+export const ACQUIRES_MAX = 256;
+export const BATCH_BYTES_MAX = 128 << 10;
 /** The shortest time between the failure of a request and its repetition. */
 export const RETRY_MS = 50;
 

@@ -9,7 +9,7 @@ import { onAbort } from "./signals.js";
 /** @import { Bodies, Cluster } from "./types.d.ts" */
 /** @typedef {{ signal?: AbortSignal, deadline?: number, outlastsOutages?: boolean, timeoutMax?: number }} CallLimits */
 
-const OPEN_MAX = 2;
+export const OPEN_MAX = 2;
 
 export class Calls {
   #cluster;

@@ -12,10 +12,10 @@ import { onAbort } from "./signals.js";
 /** @typedef {{ request: string, isDone: boolean, succeed: (result: Result) => void, fail: (error: unknown) => void }} Check */
 
 /** Limits the requests in flight, and with them the connections. */
-const REQUESTS_MAX = 2;
+export const REQUESTS_MAX = 2;
 /** A batch stays within a node's default limits. */
-const ITEMS_MAX = 256;
-const BYTES_MAX = 128 * 1024;
+export const ITEMS_MAX = 256;
+export const BYTES_MAX = 128 * 1024;
 
 export class CheckQueue {
   #cluster;

@@ -33,19 +33,19 @@ import { Session } from "./session.js";
 import { findSettings } from "./settings.js";
 import { onAbort } from "./signals.js";
 
-const TTL_DEFAULT_MS = 10_000;
-const TTL_MIN_MS = 2_000;
-const TTL_MAX_MS = 86_400_000;
+export const TTL_DEFAULT_MS = 10_000;
+export const TTL_MIN_MS = 2_000;
+export const TTL_MAX_MS = 86_400_000;
 /**
  * After the timeout of a wait, the cluster has this long to confirm that the lock is busy. Timers fire late, so this is a little
  * less than the promised 2 s.
  */
-const CONFIRM_MS = 1_900;
+export const CONFIRM_MS = 1_900;
 /**
  * How long a failed lock call waits for the request that takes it out of the queue. Without this wait, the program might exit on
  * the error before that request is sent.
  */
-const CLEANUP_WAIT_MS = 500;
+export const CLEANUP_WAIT_MS = 500;
 
 export function connect(options = {}) {
   checkOptions(options, ["context", "endpoints", "ttl", "clientName"]);

@@ -20,25 +20,25 @@ import { Transport } from "./transport.js";
 
 /** The timeout of calls that don't wait in a lock's queue. It leaves time for several elections of a Raft leader. */
 export const CALL_TIMEOUT_MS = 15_000;
-const HEDGE_DELAY_MAX_MS = 2_000;
+export const HEDGE_DELAY_MAX_MS = 2_000;
 /**
  * The maximum number of copies of one call that are open at one node. A second copy uses another connection, which helps if the
  * network has silently dropped the first one.
  */
-const COPIES_MAX = 2;
+export const COPIES_MAX = 2;
 /** Replaces that number for a load balancer, which may pass several copies in a row to a node that hangs. */
-const BALANCER_COPIES_MAX = 5;
+export const BALANCER_COPIES_MAX = 5;
 /**
  * How long a call continues while all nodes refuse it. It doesn't fail immediately, because the nodes may not know a new access
  * token yet.
  */
-const REFUSAL_MAX_MS = 3_000;
+export const REFUSAL_MAX_MS = 3_000;
 /** A node refuses a client immediately. So it has accepted a poll that was open for this long. */
-const ACCEPTED_MS = 2_000;
+export const ACCEPTED_MS = 2_000;
 /** How long a call keeps its connection to a node without a leader. */
-const ELECTION_PATIENCE_MS = 10_000;
+export const ELECTION_PATIENCE_MS = 10_000;
 /** Replaces that time if a new connection to the same endpoint may reach another node. */
-const BALANCER_PATIENCE_MS = 1_000;
+export const BALANCER_PATIENCE_MS = 1_000;
 const STANDBY_TIMEOUT_MS = 5_000;
 
 /** Returns the hedge delay of renewals and other calls that a healthy node answers immediately. */

@@ -18,7 +18,7 @@ import { isLoss, UNAVAILABLE } from "./errors.js";
  */
 
 /** The shortest time for which a release must fail before the client gives up its session. */
-const STUCK_MIN_MS = 30_000;
+export const STUCK_MIN_MS = 30_000;
 
 /** Returns the action for one request. @param {Kind} kind @param {Outcome} outcome */
 export function decide(kind, outcome) {

@@ -4,7 +4,7 @@
 import { Buffer } from "node:buffer";
 import { closeSync, openSync, readSync } from "node:fs";
 
-const TEXT_BYTES_MAX = 4 << 20;
+export const TEXT_BYTES_MAX = 4 << 20;
 const ENDPOINT = /^([\w.-]+|\[[0-9a-fA-F:.]+\]):\d{1,5}$/;
 
 /** Reads a small file in UTF-8 or UTF-16, without its byte order mark. @param {string} path */

@@ -6,16 +6,16 @@ import { steadyNow } from "./clock.js";
 /** @typedef {{ members: string[], leader?: string, token_base?: number }} Addresses */
 
 /** Limits the addresses that the client takes from the cluster. */
-const LEARNED_MAX = 16;
+export const LEARNED_MAX = 16;
 /** How often the client tries to return to a leader that didn't respond. */
-const FOLLOW_INTERVAL_MS = 60_000;
+export const FOLLOW_INTERVAL_MS = 60_000;
 /** Replaces that time after the client has left a slow node, which may have been the leader. */
-const SETTLED_MS = 600_000;
+export const SETTLED_MS = 600_000;
 /** After a failover, a client moves to the new leader at a random time between these two, which spreads the handshakes. */
-const MOVE_DELAY_MIN_MS = 2_000;
-const MOVE_DELAY_MAX_MS = 20_000;
+export const MOVE_DELAY_MIN_MS = 2_000;
+export const MOVE_DELAY_MAX_MS = 20_000;
 /** The shortest time between two uses of the standby connection. The longest is twice that. */
-const STANDBY_INTERVAL_MS = 10_000;
+export const STANDBY_INTERVAL_MS = 10_000;
 
 export class Members {
   #configured;

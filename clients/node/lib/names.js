@@ -8,10 +8,10 @@ import { clearTimeout, setTimeout, steadyNow } from "./clock.js";
 import { awaitNameServer } from "./name-servers.js";
 
 /** How long connections wait for a lookup before they use the last good addresses. */
-const PROMPT_MS = 100;
+export const PROMPT_MS = 100;
 /** Limits the age of the addresses for a client that can't verify its cluster. */
-const RECENT_MS = 30_000;
-const PREFETCH_INTERVAL_MS = 300_000;
+export const RECENT_MS = 30_000;
+export const PREFETCH_INTERVAL_MS = 300_000;
 const NAMES_MAX = 1_024;
 
 /** All clients of a process share their lookups. @type {Map<string, HostName>} */

@@ -18,15 +18,15 @@ import { tellSkip } from "./test-run.js";
 /** @import { CallLimits, Calls } from "./calls.js" */
 /** @import { PendingRuns } from "./pending-runs.js" */
 
-const KEY_BYTES_MAX = 100;
-const KEYS_MAX = 32;
-const RECORD_BYTES_MAX = 4_096;
+export const KEY_BYTES_MAX = 100;
+export const KEYS_MAX = 32;
+export const RECORD_BYTES_MAX = 4_096;
 const METADATA_BYTES_MAX = 4_096;
 /** The revisions of the checkpoint within one hold. A delayed copy of the first write can't overwrite the second. */
 const RESERVED = 1;
 const RECORDED = 2;
 /** The time for which a finished job tries to save its record. It is the same in all clients. */
-const RECORDING_MS_MAX = 300_000;
+export const RECORDING_MS_MAX = 300_000;
 
 /** @param {unknown} key */
 export function checkKey(key) {

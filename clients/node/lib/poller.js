@@ -10,11 +10,11 @@ import { between, describePause, Lease, now } from "./lease.js";
 /** @import { Limits, Session, Success } from "./types.d.ts" */
 
 /** The limits for reporting a pause. `unlock` waits for the report, because a stale holder usually exits next. */
-const PAUSE_REPORT = { hedgeDelay: 250, timeout: 1_000 };
+export const PAUSE_REPORT = { hedgeDelay: 250, timeout: 1_000 };
 /** The time between two checks of the lease. A later check shows that the process was paused. */
-const TICK_MS = 100;
+export const TICK_MS = 100;
 /** The longest TTL that gets a standby connection. Longer leases leave enough time for a handshake. */
-const STANDBY_TTL_MAX_MS = 60_000;
+export const STANDBY_TTL_MAX_MS = 60_000;
 
 export class Poller {
   /** It is undefined until the session is open. @type {Lease | undefined} */

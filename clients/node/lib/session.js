@@ -9,9 +9,9 @@ import { Outbox } from "./outbox.js";
 import { Poller } from "./poller.js";
 
 /** How long a busy client keeps an unused session. Other clients close it with their last release. */
-const LINGER_MS = 250;
+export const LINGER_MS = 250;
 /** The longest TTL of a session that lingers. If the program exits meanwhile, it stays for its TTL. */
-const LINGER_TTL_MAX_MS = 60_000;
+export const LINGER_TTL_MAX_MS = 60_000;
 
 export class Session {
   key = randomBytes(16).toString("hex");

@@ -12,15 +12,15 @@ import { clearTimeout, setTimeout, steadyNow } from "./clock.js";
  */
 
 /** A request is slow if its caller gave up and it took the first time, or if it took the second. */
-const ABANDONED_MS = 10;
-const SLOW_MS = 100;
+export const ABANDONED_MS = 10;
+export const SLOW_MS = 100;
 /** After a comparison, only requests whose callers gave up count as slow for this long. */
-const QUIET_MS = 60_000;
+export const QUIET_MS = 60_000;
 /** The nodes are compared once requests have been slow for this long, without FAST_REQUESTS in a row. */
-const PATIENCE_MS = 1_000;
-const FAST_REQUESTS = 20;
-const PROBES = 3;
-const PROBES_TIMEOUT_MS = 3_000;
+export const PATIENCE_MS = 1_000;
+export const FAST_REQUESTS = 20;
+export const PROBES = 3;
+export const PROBES_TIMEOUT_MS = 3_000;
 
 export class SlowNodeDetector {
   #members;

@@ -16,16 +16,16 @@ import { decode } from "./response.js";
 import { readSettings } from "./settings.js";
 
 /** The time limit for opening a connection, including the TLS handshake, but not the DNS lookup. */
-const CONNECT_TIMEOUT_MS = 5_000;
+export const CONNECT_TIMEOUT_MS = 5_000;
 /** A TCP handshake keeps the process alive even after `unref`. So it gets only this time once no caller waits for its request. */
 const UNWANTED_CONNECT_MS = 500;
 /** The time after which a new connection tries the next address of its host. */
-const ADDRESS_TIMEOUT_MS = 1_000;
+export const ADDRESS_TIMEOUT_MS = 1_000;
 /** Limits the body of a response. Even the largest response of a node, that of get_lock, fits. */
-const RESPONSE_BYTES_MAX = 16 << 20;
+export const RESPONSE_BYTES_MAX = 16 << 20;
 /** These limit the unused connections to each node. */
-const IDLE_CONNECTIONS_MAX = 4;
-const IDLE_TIMEOUT_MS = 60_000;
+export const IDLE_CONNECTIONS_MAX = 4;
+export const IDLE_TIMEOUT_MS = 60_000;
 /** The first byte of a TLS alert. */
 const TLS_ALERT = 0x15;
 

@@ -8,10 +8,10 @@ import { steadyNow } from "../clock.js";
 /** @import { Notes } from "./holder.js" */
 
 /** All connections of a pool or a pooler may wait for this claim, so the wait for a free one is short. */
-const BORROW_MS = 1_000;
+export const BORROW_MS = 1_000;
 /** After a wait in vain, a pool or a pooler probably stays full for a while. Otherwise each holder would wait again. */
-const SHORT_BORROW_MS = 20;
-const FULL_MS = 10_000;
+export const SHORT_BORROW_MS = 20;
+export const FULL_MS = 10_000;
 
 /** Until when each lender gets only the short wait. @type {WeakMap<Lender<unknown>, number>} */
 const fullUntil = new WeakMap();

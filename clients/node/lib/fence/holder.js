@@ -20,9 +20,9 @@ import { explain, FenceError, refusal, rejectionIn, StaleToken } from "./errors.
 /** @typedef {[cluster: string, lock: string, slot: number, token: number]} Key */
 
 /** A rejection reaches the program only after its report, because the program may exit at once. This limits the delay. */
-const REPORT_WAIT_MS = 1_900;
+export const REPORT_WAIT_MS = 1_900;
 /** The report continues in the background, because an election can take longer. */
-const REPORT_MS = 10_000;
+export const REPORT_MS = 10_000;
 /** How long a claim waits for one of the same hold in an open transaction. Its caller may be the one that has to commit. */
 const OWN_CLAIM_WAIT_MS = 10_000;
 

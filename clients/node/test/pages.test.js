@@ -6,7 +6,8 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { connect } from "../index.js";
-import { breakLock, start, temporaryFolder } from "./helpers.js";
+import { breakLock, start, temporaryFolder, until } from "./helpers.js";
+import { startProxy } from "./proxy.js";
 
 const root = fileURLToPath(new URL("..", import.meta.url));
 const read = (path) => readFileSync(join(root, path), "utf8");
@@ -28,6 +29,7 @@ test("the code of the README runs, and the process ends", async (t) => {
   const program = start(t, root, "--input-type=module", "--eval", [save, ...others].join("\n"));
   await program.prints(/the leader is at 10.0.0.5:8080/);
   await program.prints(/verified token/);
+  await program.prints(/the leader is now nobody/);
   assert.equal(await program.exitsWith(0), "");
 });
 
@@ -80,4 +82,31 @@ test("the leader queues again, and resigns", async (t) => {
   leader.kill("SIGINT");
   await leader.exitsWith(0);
   assert.equal(await connect().holder("scheduler/leader"), null);
+});
+
+test("a follower learns who leads, and takes over", async (t) => {
+  const lock = await connect().lock("scheduler/leader", { metadata: "10.0.0.9:80" });
+  t.after(() => lock.unlock());
+  const follower = start(t, root, "examples/leader.js");
+  await follower.prints(/^following 10.0.0.9:80$/);
+  await lock.unlock();
+  await follower.prints(/leading with token/);
+  follower.kill("SIGINT");
+  await follower.exitsWith(0);
+});
+
+test("the leader survives an outage, and leads again", async (t) => {
+  const proxy = await startProxy(t);
+  const code = `process.env.PALISADE_CONTEXT = "${proxy.context}"; await import("./examples/leader.js");`;
+  const leader = start(t, root, "--input-type=module", "--eval", code);
+  let errors = "";
+  leader.stderr.on("data", (text) => (errors += text));
+  await leader.prints(/leading with token/);
+  proxy.server.close().closeAllConnections();
+  await leader.prints(/no longer leading/);
+  await until(() => errors.includes("trying again") || leader.exitCode !== null);
+  proxy.server.listen(proxy.port, "127.0.0.1");
+  await leader.prints(/leading with token/);
+  leader.kill("SIGINT");
+  await leader.exitsWith(0);
 });

@@ -30,6 +30,7 @@ export async function startProxy(t) {
   t.after(() => server.close().closeAllConnections());
 
   proxy.context = join(temporaryFolder(t), "proxy.json");
+  proxy.server = server;
   proxy.port = server.address().port;
   proxy.endpoint = `127.0.0.1:${proxy.port}`;
   writeFileSync(proxy.context, JSON.stringify({ endpoints: [proxy.endpoint] }));

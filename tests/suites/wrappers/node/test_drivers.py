@@ -50,7 +50,11 @@ def test_packed_example_of_node_counts(new_store, cluster):
     example.write_text(page.split("## Fence a database")[1].split("```")[1].removeprefix("js"))
     store.sql("CREATE ROLE biller")
     subprocess.run(["psql", "-Xc", "CREATE TABLE invoices (number int)"], env=environment, check=True)
-    steps = "report.up, bill, enforce.up, bill, enforce.down, report.down, bill"
-    script = f"import {{ bill, enforce, report }} from '{example}'; for (const step of [{steps}]) await step();"
+    script = f"""import {{ bill, fence, pool }} from '{example}';
+        await fence.install(pool);
+        for (const step of ["report", "protect", "unprotect"]) {{
+            await fence[step](pool, "invoices", {{ roles: ["biller"] }});
+            await bill();
+        }}"""
     output = subprocess.check_output(node("--input-type=module", "--eval", script), env=environment, text=True, timeout=120)
     assert output == "wrote invoice 1\nwrote invoice 2\nwrote invoice 3\n"

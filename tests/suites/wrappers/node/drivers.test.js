@@ -152,7 +152,7 @@ test("statements behind a failed removal of the token fail unsent", only("mysql"
   const [connection] = pool._allConnections;
   const send = connection.query;
   connection.query = (options, ...rest) => {
-    options.sql = options.sql.replace("writer = uuid()", "writer = uuix()");
+    if (options.sql) options.sql = options.sql.replace("writer = uuid()", "writer = uuix()");
     return send.call(connection, options, ...rest);
   };
   await client.withLock("node/removal", (lock) => fence.attach(lock, () => query(db, "INSERT INTO orders VALUES (1, 'fenced')")));

@@ -9,10 +9,10 @@ import { steadyNow } from "./clock.js";
 /** @typedef {{ releases: Added[], starts: WithGrant[], acquires: Added[] }} Batch */
 
 /** These keep a batch within the default limits of a node. */
-const REQUESTS_MAX = 1_024;
-const RELEASES_MAX = 512;
-const ACQUIRES_MAX = 256;
-const BATCH_BYTES_MAX = 128 << 10;
+export const REQUESTS_MAX = 1_024;
+export const RELEASES_MAX = 512;
+export const ACQUIRES_MAX = 256;
+export const BATCH_BYTES_MAX = 128 << 10;
 /** The shortest time between the failure of a request and its repetition. */
 export const RETRY_MS = 50;
 
@@ -36,6 +36,11 @@ export class Backlog {
 
   get isEmpty() {
     return sizeOf(this) + this.#failedReleases.length === 0;
+  }
+
+  /** True if a held lock has yet to be released. */
+  get hasUnlock() {
+    return [...this.releases, ...this.#failedReleases].some(({ isHeld }) => isHeld);
   }
 
   /**
@@ -71,13 +76,15 @@ export class Backlog {
 
   /** @param {number} count */
   #takeAcquires(count) {
+    /** @type {Added[]} */
     const taken = [];
     let bytes = 0;
     let seen = 0;
     for (; seen < this.acquires.length && taken.length < count; seen++) {
       const acquisition = this.acquires[seen];
-      // A poll may have brought the grant while the request waited for its repetition.
-      if (!isActive(acquisition) || acquisition.grant) continue;
+      if (!isActive(acquisition) || acquisition.loss) continue;
+      // A poll may have brought a single lock's grant meanwhile. Several polls may have asked for the grants of a set.
+      if (acquisition.isSet ? taken.includes(acquisition) : acquisition.grant) continue;
       bytes += Buffer.byteLength(acquisition.fields);
       if (bytes > BATCH_BYTES_MAX && taken.length > 0) break;
       taken.push(acquisition);

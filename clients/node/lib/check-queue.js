@@ -3,18 +3,19 @@
 
 import { clearTimeout, nextTurn, setTimeout, steadyNow } from "./clock.js";
 import { CALL_TIMEOUT_MS, renewHedgeDelay } from "./cluster.js";
-import { PalisadeError, UNAVAILABLE, unreachable } from "./errors.js";
+import { copyOf, UNAVAILABLE, unreachable } from "./errors.js";
 import { onAbort } from "./signals.js";
 
+/** @import { PalisadeError } from "./errors.js" */
 /** @import { Bodies, Cluster } from "./types.d.ts" */
 /** @typedef {Bodies["check_sequencer"]["result"]} Result */
 /** @typedef {{ request: string, isDone: boolean, succeed: (result: Result) => void, fail: (error: unknown) => void }} Check */
 
 /** Limits the requests in flight, and with them the connections. */
-const REQUESTS_MAX = 2;
+export const REQUESTS_MAX = 2;
 /** A batch stays within a node's default limits. */
-const ITEMS_MAX = 256;
-const BYTES_MAX = 128 * 1024;
+export const ITEMS_MAX = 256;
+export const BYTES_MAX = 128 * 1024;
 
 export class CheckQueue {
   #cluster;
@@ -69,7 +70,7 @@ export class CheckQueue {
 
   /**
    * Requests outlive their callers for a moment. Otherwise, with timeouts below the hedge delay, the client would never leave a
-   * frozen node. After that, they must not keep the process alive.
+   * frozen node. They don't keep the process alive meanwhile.
    */
   #abortLater() {
     this.#abortTimer = setTimeout(() => {
@@ -109,6 +110,7 @@ export class CheckQueue {
       timeout: CALL_TIMEOUT_MS,
       signal: this.#inFlight.signal,
       onFailure: this.#note,
+      isWanted: () => this.#callers > 0,
     };
     const began = steadyNow();
     const outcome = batch.length === 1
@@ -150,9 +152,4 @@ function newCheck(request) {
     check.fail = reject;
   });
   return { check, outcome };
-}
-
-/** Each caller gets its own error, because frameworks add request details to it. @param {PalisadeError} error */
-function copyOf({ code, detail, advice }) {
-  return new PalisadeError(code, detail, advice);
 }

@@ -4,8 +4,17 @@
 import { hostname } from "node:os";
 import { basename } from "node:path";
 import process from "node:process";
-import { Acquisition } from "./acquisition.js";
-import { checkOptions, checkTime, checkWork, LOCK_OPTIONS, ONCE_OPTIONS, requestOf } from "./arguments.js";
+import { Acquisition, namesOf } from "./acquisition.js";
+import {
+  checkName,
+  checkOptions,
+  checkTime,
+  checkWork,
+  LOCK_OPTIONS,
+  ONCE_OPTIONS,
+  requestOf,
+  requestOfAll,
+} from "./arguments.js";
 import { Calls, waitUntil } from "./calls.js";
 import { CheckQueue } from "./check-queue.js";
 import { checkSequencer } from "./check.js";
@@ -13,25 +22,30 @@ import { clearTimeout, setTimeout, steadyNow } from "./clock.js";
 import { CALL_TIMEOUT_MS, Cluster } from "./cluster.js";
 import { badArgument, LockLost, LockTimeout, unwrapLoss } from "./errors.js";
 import { askClusterId } from "./hold.js";
+import { HolderPoll } from "./holder-poll.js";
+import { LockSet } from "./lock-set.js";
 import { Lock } from "./lock.js";
+import { observe } from "./observer.js";
 import { Attempt, checkKey, labeled } from "./once.js";
 import { PendingRuns } from "./pending-runs.js";
+import { mayWaitForItself, runHolding, warnOfSelfWait } from "./self-wait.js";
 import { Session } from "./session.js";
 import { findSettings } from "./settings.js";
+import { onAbort } from "./signals.js";
 
-const TTL_DEFAULT_MS = 10_000;
-const TTL_MIN_MS = 2_000;
-const TTL_MAX_MS = 86_400_000;
+export const TTL_DEFAULT_MS = 10_000;
+export const TTL_MIN_MS = 2_000;
+export const TTL_MAX_MS = 86_400_000;
 /**
  * After the timeout of a wait, the cluster has this long to confirm that the lock is busy. Timers fire late, so this is a little
  * less than the promised 2 s.
  */
-const CONFIRM_MS = 1_900;
+export const CONFIRM_MS = 1_900;
 /**
  * How long a failed lock call waits for the request that takes it out of the queue. Without this wait, the program might exit on
  * the error before that request is sent.
  */
-const CLEANUP_WAIT_MS = 500;
+export const CLEANUP_WAIT_MS = 500;
 
 export function connect(options = {}) {
   checkOptions(options, ["context", "endpoints", "ttl", "clientName"]);
@@ -47,6 +61,7 @@ class Client {
   #name;
   #calls;
   #checks;
+  #holderPoll;
   #pendingRuns;
   /** The latest session. */
   #session;
@@ -58,6 +73,7 @@ class Client {
     this.#name = name;
     this.#calls = new Calls(this.#cluster, ttl);
     this.#checks = new CheckQueue(this.#cluster, ttl);
+    this.#holderPoll = new HolderPoll(this.#cluster, ttl);
   }
 
   async lock(name, options = {}) {
@@ -68,17 +84,19 @@ class Client {
     if (work === undefined) [options, work] = [{}, options];
     checkWork("withLock", work);
     // This lock isn't watched. Work that waits forever on purpose can become garbage, and must keep its lock.
-    const lock = new Lock(await this.#acquire(requestOf(name, options, LOCK_OPTIONS), options));
-    let result;
-    try {
-      result = await work(lock);
-    } catch (error) {
-      // The caller gets the error of the work, even if the release fails too.
-      await lock.unlock().catch(() => {});
-      throw unwrapLoss(error);
-    }
-    await lock[Symbol.asyncDispose]();
-    return result;
+    const acquisition = await this.#acquire(requestOf(name, options, LOCK_OPTIONS), options);
+    return await runAndUnlock(acquisition, new Lock(acquisition), work);
+  }
+
+  async lockAll(names, options = {}) {
+    return LockSet.watched(await this.#acquire(requestOfAll(names, options), options));
+  }
+
+  async withLocks(names, options = {}, work) {
+    if (work === undefined) [options, work] = [{}, options];
+    checkWork("withLocks", work);
+    const acquisition = await this.#acquire(requestOfAll(names, options), options);
+    return await runAndUnlock(acquisition, new LockSet(acquisition), work);
   }
 
   async once(name, key, options = {}, work) {
@@ -89,7 +107,7 @@ class Client {
     request.metadata = labeled(request.metadata, key);
     const limits = { signal: options.signal, deadline: deadlineAfter(options.timeout) };
     if (this.#pendingRuns.has(name) && !await this.#pendingRuns.waitFor(name, { key, timeout: options.timeout })) return false;
-    const acquisition = await this.#acquire(request, options, { isPatient: options.timeout > 0 });
+    const acquisition = await this.#acquire(request, options, { isJob: true, isPatient: options.timeout > 0 });
     return await new Attempt(acquisition, this.#calls, key, this.#pendingRuns).run(work, limits);
   }
 
@@ -99,6 +117,12 @@ class Client {
     const { lock } = await this.#calls.call("get_lock", { lock: name }, limits);
     const [holder] = lock.slots.flatMap((slot) => slot.held?.holders ?? []);
     return holder ? { token: holder.token, client: holder.client, metadata: holder.metadata } : null;
+  }
+
+  observe(name, options = {}) {
+    checkName(name);
+    checkOptions(options, ["signal"]);
+    return observe(this.#holderPoll, name, options.signal);
   }
 
   async clusterId(options = {}) {
@@ -111,8 +135,8 @@ class Client {
   }
 
   /** Returns an acquisition that holds its lock. */
-  async #acquire(request, { timeout = Infinity, signal }, { isPatient = false } = {}) {
-    if (this.#pendingRuns.has(request.lock)) await this.#pendingRuns.waitFor(request.lock, { timeout });
+  async #acquire(request, { timeout = Infinity, signal }, { isJob = false, isPatient = false } = {}) {
+    for (const name of namesOf(request)) if (this.#pendingRuns.has(name)) await this.#pendingRuns.waitFor(name, { timeout });
     if (signal?.aborted) throw signal.reason;
     const deadline = deadlineAfter(timeout);
     let session, acquisition, expired, timer;
@@ -120,19 +144,21 @@ class Client {
     const giveUp = () => session.giveUp(acquisition);
     // Callers take a LockTimeout to mean that another client does the work, so the cluster must have said that.
     const expire = () => {
-      expired = new LockTimeout("WAIT_TIMED_OUT", `${request.lock} wasn't granted within ${timeout} ms`);
+      const verb = acquisition.isSet ? "weren't" : "wasn't";
+      expired = new LockTimeout("WAIT_TIMED_OUT", `${acquisition.name} ${verb} granted within ${timeout} ms`);
       timer = setTimeout(giveUp, CONFIRM_MS);
       session.timeOut(acquisition, expired);
     };
     if (timeout !== Infinity) timer = timeout === 0 ? setTimeout(giveUp, CALL_TIMEOUT_MS) : setTimeout(expire, timeout);
-    signal?.addEventListener("abort", cancel);
+    const stopListening = onAbort(signal, cancel);
     try {
       for (let isRepeated = false;; isRepeated = true) {
         // A scheduler doesn't repeat a tick, so a job with a timeout waits through an outage.
         acquisition = new Acquisition(request, isRepeated || isPatient);
-        Object.assign(acquisition, { timeout: expired, warnsOfOutage: isPatient });
+        Object.assign(acquisition, { timeout: expired, isJob });
         session = this.#currentSession();
         session.add(acquisition);
+        if (mayWaitForItself(acquisition)) await warnOfSelfWait(acquisition);
         const { error } = await acquisition.decided;
         if (acquisition.isHeld) return acquisition;
         // If the request or its session has ended before the grant, it's safe to start again. But the LockLost may be the
@@ -143,7 +169,7 @@ class Client {
       }
     } finally {
       clearTimeout(timer);
-      signal?.removeEventListener("abort", cancel);
+      stopListening();
     }
   }
 
@@ -153,6 +179,20 @@ class Client {
     }
     return this.#session;
   }
+}
+
+/** Passes a `Lock` or a `LockSet` to the work, and returns the result after the release. */
+async function runAndUnlock(acquisition, handle, work) {
+  let result;
+  try {
+    result = await runHolding(acquisition, () => work(handle));
+  } catch (error) {
+    // The caller gets the error of the work, even if the release fails too.
+    await handle.unlock().catch(() => {});
+    throw unwrapLoss(error);
+  }
+  await handle[Symbol.asyncDispose]();
+  return result;
 }
 
 /** Returns when a call with this timeout must have ended, on the steady clock. */

@@ -10,18 +10,18 @@ import { between, describePause, Lease, now } from "./lease.js";
 /** @import { Limits, Session, Success } from "./types.d.ts" */
 
 /** The limits for reporting a pause. `unlock` waits for the report, because a stale holder usually exits next. */
-const PAUSE_REPORT = { hedgeDelay: 250, timeout: 1_000 };
+export const PAUSE_REPORT = { hedgeDelay: 250, timeout: 1_000 };
 /** The time between two checks of the lease. A later check shows that the process was paused. */
-const TICK_MS = 100;
+export const TICK_MS = 100;
 /** The longest TTL that gets a standby connection. Longer leases leave enough time for a handshake. */
-const STANDBY_TTL_MAX_MS = 60_000;
+export const STANDBY_TTL_MAX_MS = 60_000;
 
 export class Poller {
   /** It is undefined until the session is open. @type {Lease | undefined} */
   lease;
   #session;
   #stopped = new AbortController();
-  /** This timer also keeps the process alive. */
+  /** This timer also keeps the process alive while the session is in use. */
   #ticks = setInterval(() => this.#tick(), TICK_MS);
   /** @type {ReturnType<typeof setTimeout> | undefined} */
   #nextDeadline;
@@ -91,12 +91,17 @@ export class Poller {
     return true;
   }
 
+  /** Checks a new grant of a set again if a poll with the news of a break has overtaken it. @param {Added} acquisition */
+  confirmSet({ isSet, index, number }) {
+    if (isSet && index <= this.#active.index) this.#fetchGrants(number);
+  }
+
   /** Keeps one poll open while the session has waiters. */
   async awaitGrants() {
     if (this.#isPolling) return;
     const { ttl, waiters } = this.#session;
     for (this.#isPolling = true; waiters.size > 0;) {
-      await this.#poll({ wait_ms: pollWait(ttl) }, { hedgeDelay: pollHedgeDelay(ttl), isPoll: true });
+      await this.#poll({ wait_ms: pollWait(ttl) }, { hedgeDelay: pollHedgeDelay(ttl), isPoll: true, wait: pollWait(ttl) });
     }
     this.#isPolling = false;
   }
@@ -113,6 +118,9 @@ export class Poller {
     this.#checkDeadlines();
     if (!this.#isRenewing && this.lease && this.lease.untilRenewal() <= 0) this.#renew(remaining);
     this.#session.outbox.flush();
+    // An unused session ends only after its last batch, which takes long if the nodes hang.
+    if (this.#session.shouldEnd) this.#ticks.unref();
+    else this.#ticks.ref();
   }
 
   /** The nodes end a hold soon after its `holdMax`, so the signal can't wait for the next tick. */
@@ -147,6 +155,8 @@ export class Poller {
       ...limits,
       outlastsOutages: true,
       signal: this.#stopped.signal,
+      isWanted: () => session.acquisitions.size > 0,
+      waiter: () => session.waiter(),
     });
     // A response that arrives after the end of the local lease must not bring the locks back.
     this.check();
@@ -170,12 +180,24 @@ export class Poller {
       for (const acquisition of session.acquisitions.values()) this.loseIfGone(acquisition);
     }
     session.noteReleases(response.body.after_release);
-    for (const grant of granted) session.update(grant);
-    for (const acquisition of also_granted.map((number) => session.acquisitions.get(number))) {
-      if (acquisition && !acquisition.grant) session.outbox.acquire(acquisition);
+    for (const grant of granted) {
+      // A poll has only one of a set's grants.
+      if (session.acquisitions.get(grant.number)?.isSet) this.#fetchGrants(grant.number);
+      else session.update([grant]);
+    }
+    for (const number of also_granted) this.#fetchGrants(number);
+    // A set stays active if an admin breaks only some of its locks, but then its request fails.
+    for (const { number, isSet, grant } of active ? session.acquisitions.values() : []) {
+      if (isSet && grant) this.#fetchGrants(number);
     }
     this.#after = Math.max(this.#after, index);
     if (safe_ms) this.extend(new Lease(response));
     session.deliver();
+  }
+
+  /** Repeats an acquire request, unless it can bring nothing new. @param {number} number */
+  #fetchGrants(number) {
+    const acquisition = this.#session.acquisitions.get(number);
+    if (acquisition && (acquisition.isSet || !acquisition.grant)) this.#session.outbox.acquire(acquisition);
   }
 }

@@ -64,6 +64,7 @@ var sharedDurations = map[string]time.Duration{
 
 var sharedCounts = map[string]int64{
 	"locks_per_request_max":  locksMax,
+	"observed_locks_max":     observedLocksMax,
 	"hold_max_drift_percent": driftPercent,
 	"batch_requests_max":     requestsMax,
 	"batch_acquires_max":     acquiresMax,

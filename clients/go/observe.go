@@ -5,6 +5,7 @@ package palisade
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"time"
 	"unicode/utf8"
@@ -12,6 +13,9 @@ import (
 
 // observeRetryPause keeps a node that refuses only the calls that wait, or that lags behind, from causing a busy loop.
 const observeRetryPause = 250 * time.Millisecond
+
+// observedLocksMax is the cluster's limit for one call.
+const observedLocksMax = 1000
 
 // Observe calls report with the holder of a lock, first with the current one and then after each change. The holder is nil while
 // there is none. As with [Client.Holder], use it to find a leader, and never to permit a write.
@@ -26,7 +30,13 @@ func (c *Client) Observe(ctx context.Context, name string, report func(*Holder))
 	if !utf8.ValidString(name) {
 		return badArgument("the name %q isn't UTF-8", name)
 	}
-	o := c.observers.add(name)
+	if report == nil {
+		return badArgument("Observe needs a function to which it can report")
+	}
+	o, err := c.observers.add(name)
+	if err != nil {
+		return err
+	}
 	defer c.observers.remove(o)
 	var last *Holder
 	for isFirst := true; ; isFirst = false {
@@ -114,10 +124,14 @@ type observedLock struct {
 	Version string `json:"version,omitempty"`
 }
 
-func (p *observerPoll) add(name string) *observer {
+func (p *observerPoll) add(name string) (*observer, error) {
 	o := &observer{name: name, latest: make(chan *Holder, 1), failed: make(chan error, 1)}
 	p.mutex.Lock()
 	defer p.mutex.Unlock()
+	if !p.hasRoomLocked(name) {
+		detail := fmt.Sprintf("cannot observe %s, because this client already observes %d locks", name, observedLocksMax)
+		return nil, &Error{Name: "LIMIT_REACHED", Detail: detail, Advice: "Stop other observers, or use a second client."}
+	}
 	p.observers[o] = true
 	if !p.isRunning {
 		p.isRunning = true
@@ -127,7 +141,18 @@ func (p *observerPoll) add(name string) *observer {
 	if p.call != nil && p.call.waits {
 		p.call.abandon()
 	}
-	return o
+	return o, nil
+}
+
+func (p *observerPoll) hasRoomLocked(name string) bool {
+	if len(p.observers) < observedLocksMax {
+		return true
+	}
+	names := map[string]bool{name: true}
+	for o := range p.observers {
+		names[o.name] = true
+	}
+	return len(names) <= observedLocksMax
 }
 
 func (p *observerPoll) remove(o *observer) {

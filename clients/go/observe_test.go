@@ -92,11 +92,11 @@ func TestObserverWarnsOfASilentClusterAndContinues(t *testing.T) {
 	awaitToken(t, tokens, lock.Token())
 }
 
-func TestObserverReportsManyLocksWithOnePoll(t *testing.T) {
+func TestObserversShareOnePollUpToTheLimit(t *testing.T) {
 	client := connect(t)
 	var all []<-chan int64
 	// A response has at most 128 changes.
-	for number := 0; number < 300; number++ {
+	for number := 0; number < observedLocksMax; number++ {
 		tokens, stop := observe(t, client, fmt.Sprint(t.Name(), "/", number))
 		defer stop()
 		all = append(all, tokens)
@@ -104,6 +104,14 @@ func TestObserverReportsManyLocksWithOnePoll(t *testing.T) {
 	for _, tokens := range all {
 		awaitToken(t, tokens, 0)
 	}
+	expect(t, "the error", nameOf(client.Observe(background, "another", func(*Holder) {})), "LIMIT_REACHED")
+	repeated, stop := observe(t, client, t.Name()+"/0")
+	defer stop()
+	awaitToken(t, repeated, 0)
+}
+
+func TestObserverNeedsAFunction(t *testing.T) {
+	expect(t, "the error", nameOf(connect(t).Observe(background, t.Name(), nil)), "BAD_ARGUMENT")
 }
 
 // JSON would change the name, so that no response would ever match it.

@@ -97,8 +97,8 @@ func TestCodeOfThePagesRuns(t *testing.T) {
 	source := filepath.Join(t.TempDir(), "main.go")
 	must(t, os.WriteFile(source, []byte(fmt.Sprintf(snippetProgram, functions, statements)), 0o600))
 	program := start(t, build(t, source))
-	program.waitForLine(t, "the leader is at 10.0.0.5:8080")
 	program.waitForLine(t, "verified token")
+	program.waitForLine(t, "the leader is at 10.0.0.5:8080")
 	program.waitForLine(t, "is there a leader? false")
 	must(t, program.Wait())
 }

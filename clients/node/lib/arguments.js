@@ -17,6 +17,7 @@ export const LOCK_OPTIONS = [...ONCE_OPTIONS, "capacity", "shared"];
  * @param {string} name @param {import("../index.d.ts").LockOptions} options @param {string[]} known
  */
 export function requestOf(name, options, known) {
+  if (Array.isArray(name)) throw badArgument("this call takes one name; use withLocks or lockAll for several locks");
   checkOptions(options, known);
   const { timeout = Infinity, capacity, shared, metadata, lockDelay, holdMax } = options;
   if (timeout !== Infinity) checkTime("timeout", timeout, { min: 0, max: TIMEOUT_MAX_MS });

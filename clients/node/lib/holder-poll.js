@@ -4,10 +4,13 @@
 import { RETRY_MS } from "./backlog.js";
 import { nextTurn, sleep } from "./clock.js";
 import { pollHedgeDelay, pollWait, renewHedgeDelay } from "./cluster.js";
-import { copyOf, errorOf } from "./errors.js";
+import { copyOf, errorOf, PalisadeError } from "./errors.js";
 
 /** @import { Observer } from "./observer.js" */
 /** @import { Bodies, Cluster } from "./types.d.ts" */
+
+/** The cluster's limit for one call. */
+export const OBSERVED_LOCKS_MAX = 1_000;
 
 export class HolderPoll {
   #cluster;
@@ -31,6 +34,10 @@ export class HolderPoll {
 
   /** @param {Observer} observer */
   add(observer) {
+    if (this.#observers.size >= OBSERVED_LOCKS_MAX && locksOf([...this.#observers, observer]).length > OBSERVED_LOCKS_MAX) {
+      const detail = `cannot observe ${observer.name}, because this client already observes ${OBSERVED_LOCKS_MAX} locks`;
+      return observer.end({ error: new PalisadeError("LIMIT_REACHED", detail, "Stop other observers, or use a second client.") });
+    }
     this.#observers.add(observer);
     // If every call were abandoned, a steady stream of new observers would prevent all responses.
     if (this.#call?.waits) this.#call.controller.abort();

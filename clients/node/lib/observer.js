@@ -9,10 +9,14 @@ import { onAbort } from "./signals.js";
 
 const KEEP_ALIVE_MS = 86_400_000;
 
+/** Ends the observers whose iterators the program has dropped. @type {FinalizationRegistry<Observer>} */
+const dropped = new FinalizationRegistry((observer) => observer.end());
+
 /** @param {HolderPoll} poll @param {string} name @param {AbortSignal | undefined} signal */
 export function observe(poll, name, signal) {
   const observer = new Observer(poll, name);
   const holders = observer.report(signal);
+  dropped.register(holders, observer);
   const finish = holders.return.bind(holders);
   // A generator would handle `return` only after a pending `next`, which lasts until the holder changes.
   holders.return = (value) => {

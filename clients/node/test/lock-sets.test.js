@@ -148,3 +148,7 @@ test("a set becomes garbage only with the last of its locks", async (t) => {
   assert.match(errors, /LOCK_FORGOTTEN.*dropped\/a, dropped\/b became garbage/);
   assert.doesNotMatch(errors, /kept/);
 });
+
+test("a list of names for lock points to the right call", async () => {
+  await assert.rejects(client.lock(["a", "b"]), /use withLocks or lockAll/);
+});

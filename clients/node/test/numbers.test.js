@@ -13,6 +13,7 @@ import * as cluster from "../lib/cluster.js";
 import * as decide from "../lib/decide.js";
 import * as claims from "../lib/fence/claims.js";
 import * as holder from "../lib/fence/holder.js";
+import * as holderPoll from "../lib/holder-poll.js";
 import * as input from "../lib/input.js";
 import * as members from "../lib/members.js";
 import * as names from "../lib/names.js";
@@ -33,6 +34,7 @@ const CONSTANTS = {
   confirm_wait_ms: client.CONFIRM_MS,
   cleanup_wait_ms: client.CLEANUP_WAIT_MS,
   locks_per_request_max: options.LOCKS_MAX,
+  observed_locks_max: holderPoll.OBSERVED_LOCKS_MAX,
   outage_warning_ms: outage.OUTAGE_WARNING_MS,
   self_wait_warning_ms: selfWait.SELF_WAIT_MS,
   hold_max_min_ms: options.HOLD_MAX_RANGE_MS.min,

@@ -62,11 +62,30 @@ test("a stream of new observers doesn't starve the first", async (t) => {
   assert.ok(observers.length < 50);
 });
 
-test("more observers than fit into one response all get a holder", async () => {
-  const first = async (_, number) => {
-    for await (const holder of client.observe(`observed/many/${number}`)) return holder;
+test("all observers get a holder, except for the one beyond the limit", async () => {
+  const own = connect();
+  const first = async (number) => {
+    for await (const holder of own.observe(`observed/many/${number}`)) return holder;
   };
-  assert.deepEqual(await Promise.all(Array.from({ length: 300 }, first)), Array(300).fill(null));
+  const results = [...Array(1_001).keys(), 0].map(first);
+  await assert.rejects(results.splice(1_000, 1)[0], { code: "LIMIT_REACHED" });
+  assert.deepEqual(await Promise.all(results), Array(1_001).fill(null));
+});
+
+test("an iterator that becomes garbage makes room for another, and one that is awaited continues", async (t) => {
+  const program = run(
+    t,
+    `const client = connect();
+    const follow = async () => {
+      for await (const holder of client.observe("observed/kept")) if (holder) return;
+    };
+    const followed = follow();
+    await Promise.all(Array.from({ length: 999 }, (_, number) => client.observe(\`observed/dropped/\${number}\`).next()));
+    collect();
+    while (!await client.observe("observed/another").next().catch(() => false)) await new Promise(setImmediate);
+    await client.withLock("observed/kept", () => followed);`,
+  );
+  await program.exitsWith(0);
 });
 
 test("a waiting observer keeps the process alive until it stops", async (t) => {

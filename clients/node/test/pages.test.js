@@ -27,8 +27,8 @@ test("the code of the README runs, and the process ends", async (t) => {
   for (const block of blocks("ts")) assert.ok(read("test/types.ts").includes(block));
   const save = "function save({ token }) { if (!Number.isSafeInteger(token)) throw new TypeError(); }";
   const program = start(t, root, "--input-type=module", "--eval", [save, ...others].join("\n"));
-  await program.prints(/the leader is at 10.0.0.5:8080/);
   await program.prints(/verified token/);
+  await program.prints(/the leader is at 10.0.0.5:8080/);
   await program.prints(/the leader is now nobody/);
   assert.equal(await program.exitsWith(0), "");
 });

@@ -67,6 +67,8 @@ class BaseClient(Generic[L]):
             lock_delay: The seconds for which nobody gets the lock after your lease expires. `None` is the cluster's setting.
             hold_max: Lose the lock after this many seconds, from 1 s to 30 days, so that work that hangs can't keep it.
         """
+        if isinstance(name, list | tuple | set):
+            raise TypeError(f"`lock` takes one name; use `lock_all` for {name!r}")
         request = {"lock": name, "capacity": capacity, "mode": "shared" if shared else "exclusive"}
         return self._lock_type(self._sessions, request | _options(metadata, lock_delay, hold_max), timeout)
 

@@ -69,6 +69,9 @@ class RealTimeLoop(asyncio.SelectorEventLoop):
 class Engine:
     def __init__(self) -> None:
         self._pid = os.getpid()
+        # `loop.call_soon_threadsafe` ignores each OSError, including a TimeoutError from a signal handler.
+        # This comes before the loop, which prints a confusing second error if it can't create its own sockets.
+        self._bell, self._ear = socket.socketpair()
         self.loop = RealTimeLoop(_new_selector())
         self.pool = Pool()
         self.sessions: set[OpenSession] = set()
@@ -83,8 +86,6 @@ class Engine:
         self._is_woken = self._is_stopping = False
         self._stopped: Outcome[None] = Outcome()
         self._thread_id = 0
-        # `loop.call_soon_threadsafe` ignores each OSError, including a TimeoutError from a signal handler.
-        self._bell, self._ear = socket.socketpair()
         self._bell.setblocking(False)
         self._ear.setblocking(False)
         unpatched(_thread, "start_new_thread")(self._run, ())

@@ -17,6 +17,8 @@ from ._rules import poll_wait
 
 # The pause after an outdated response, so that a node that keeps sending them causes no busy loop.
 RETRY_SECONDS = 0.05
+# The cluster's limit for one call.
+LOCKS_MAX = 1_000
 
 
 @dataclass(frozen=True)
@@ -69,6 +71,10 @@ class HolderPoll:
         # `close` in another thread can overtake this.
         if subscription.is_removed:
             return
+        if not self._has_room_for(subscription.name):
+            detail = f"cannot observe {subscription.name}, because this client already observes {LOCKS_MAX} locks"
+            self._fail([subscription], PalisadeError("LIMIT_REACHED", detail, "Stop other observers, or use a second client."))
+            return
         self._subscriptions[subscription] = None
         self.engine.awaited.add(self)
         self.engine.checks.add(self._forget_closed_loops)
@@ -85,6 +91,9 @@ class HolderPoll:
             self.engine.checks.discard(self._forget_closed_loops)
             self._stop()
             self._after = 0
+
+    def _has_room_for(self, name: str) -> bool:
+        return len(self._subscriptions) < LOCKS_MAX or len({name, *(each.name for each in self._subscriptions)}) <= LOCKS_MAX
 
     def _stop(self) -> None:
         if self._task:

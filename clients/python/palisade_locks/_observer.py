@@ -2,11 +2,13 @@
 
 import asyncio
 import copy
+import threading
 from collections.abc import AsyncIterator, Coroutine, Iterator
-from typing import Any
+from typing import Any, Self
 
 from ._engine import Engine, engine, prepare_for_fork
 from ._holder_poll import Holder, HolderPoll, Sighting, Subscription
+from ._log import log
 from ._nodes import Link
 from ._outcome import Outcome
 from ._threads import will_fork_in_c
@@ -42,9 +44,20 @@ class BaseObserver:
         self._name = name.encode().decode()
         self._reported: Sighting | None = None
         self._is_closed = False
+        if will_fork_in_c() and threading.current_thread() is not threading.main_thread():
+            log.warning(
+                f"a thread in uWSGI's master observes {name}. The workers don't inherit that thread, and it can make them hang; "
+                "start it in a `postfork` hook, or use --lazy-apps"
+            )
 
     def __del__(self) -> None:
         self._unsubscribe()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
 
     def close(self) -> None:
         """Ends the iteration, also if it is waiting in another thread or task."""

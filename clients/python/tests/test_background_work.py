@@ -141,3 +141,17 @@ def test_calls_bypass_the_fake_sockets_of_an_http_mock(cluster, name):
             print(error.name)
     """
     assert output(cluster, name, code) == "held\nTLS_FAILED\n"
+
+
+def test_blocked_sockets_cause_only_one_error(cluster, name):
+    code = """
+        def refuse():
+            raise RuntimeError("blocked")
+
+        socket.socketpair, sys.unraisablehook = refuse, print
+        with contextlib.suppress(RuntimeError):
+            palisade_locks.connect().lock(name).acquire()
+        import gc
+        gc.collect()
+    """
+    assert output(cluster, name, code) == ""

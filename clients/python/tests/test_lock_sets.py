@@ -129,3 +129,8 @@ def test_loss_reaches_the_listener_of_each_lock(client, names):
         for held in (locks, *locks.values()):
             held.on_lost(lambda: lost.append(True))
         wait_until(lambda: len(lost) == 3, "all listeners have run")
+
+
+def test_lock_with_several_names_points_to_lock_all(client):
+    with pytest.raises(TypeError, match="lock_all"):
+        client.lock(["a", "b"])

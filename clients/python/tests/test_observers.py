@@ -1,7 +1,6 @@
 """Checks how Python's observers start and stop. clients/conformance/observers.py has the scenarios of all languages."""
 
 import asyncio
-import contextlib
 import signal
 from concurrent.futures import ThreadPoolExecutor
 
@@ -9,7 +8,7 @@ import pytest
 from cluster import wait_until
 from support import HANG_SECONDS, output_of
 
-from palisade_locks import connect_async
+from palisade_locks import PalisadeError, connect_async
 from palisade_locks._engine import engine
 
 # A poll of the tests' clients stays open for 20 s.
@@ -40,7 +39,7 @@ def test_leaving_the_loop_stops_an_observer_that_is_kept(client, name):
 
 
 def test_slow_observer_gets_only_the_latest_holder(client, name):
-    with contextlib.closing(client.observe(name)) as slow, contextlib.closing(client.observe(name)) as prompt:
+    with client.observe(name) as slow, client.observe(name) as prompt:
         assert next(slow) is None
         with client.lock(name) as first:
             assert next(prompt).token == first.token
@@ -94,7 +93,7 @@ def test_async_observer_stops(cluster, name, end):
 
 def test_timeout_around_anext_loses_and_repeats_no_holder(client, name):
     async def main():
-        with contextlib.closing(connect_async(ttl=60).observe(name)) as observer:
+        with connect_async(ttl=60).observe(name) as observer:
             assert await anext(observer) is None
             with pytest.raises(TimeoutError):
                 await asyncio.wait_for(anext(observer), 0.2)
@@ -136,3 +135,26 @@ def test_observer_works_after_a_fork_and_does_not_block_the_exit(program):
         threading.Thread(target=list, args=[client.observe(name)], daemon=True).start()
     """) as process:
         assert output_of(process) == "None\nTrue\nTrue\n"
+
+
+def test_only_the_observer_beyond_the_limit_fails(cluster, name):
+    async def main():
+        client = connect_async(ttl=60)
+        observers = [client.observe(f"{name}/{number}") for number in [*range(1001), 0]]
+        return await asyncio.gather(*map(anext, observers), return_exceptions=True)
+
+    results = asyncio.run(main())
+    error = results.pop(1000)
+    assert results == [None] * 1001
+    assert isinstance(error, PalisadeError) and error.name == "LIMIT_REACHED"
+
+
+def test_observer_in_a_thread_of_the_uwsgi_master_warns(program):
+    with program("""
+        import types
+        sys.modules["uwsgi"] = types.SimpleNamespace(worker_id=lambda: 0)
+        next(client.observe("main"))
+        threading.Thread(target=lambda: next(client.observe("thread"))).start()
+    """) as process:
+        output = output_of(process)
+    assert "uWSGI's master observes thread" in output and "observes main" not in output

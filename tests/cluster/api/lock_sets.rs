@@ -44,6 +44,7 @@ async fn a_repeat_fails_once_any_lock_is_broken() {
     read(&live, "break_lock", json!({ "lock": "a", "token": granted["granted"][1]["token"] })).await;
     let response = session.call("batch", request()).await.json();
     assert_eq!((&response["failed"][0]["title"], &response["granted"]), (&json!("LOCK_BROKEN"), &json!([])));
+    assert!(!response["failed"][0]["detail"].as_str().unwrap().contains("again"), "{response}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

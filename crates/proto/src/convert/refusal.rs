@@ -219,12 +219,12 @@ fn already_ended(ended: EndReason) -> v1::Error {
         | EndReason::Refused
         | EndReason::Forgotten => ErrorName::AlreadyEnded,
     };
+    // After a break, the advice is to ask the admin first.
+    let remedy =
+        if ended == EndReason::Broken { "" } else { "; acquire the lock again with a new request number" };
     v1::Error {
         ended: common::ended(ended).into(),
-        ..name.error(format!(
-            "this acquisition has ended ({}); acquire the lock again with a new request number",
-            ended.words()
-        ))
+        ..name.error(format!("this acquisition has ended ({}){remedy}", ended.words()))
     }
 }
 

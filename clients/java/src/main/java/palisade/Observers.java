@@ -10,6 +10,8 @@ import java.util.Set;
 /** Serves all observers of a client with one long poll, which runs only while there are any. docs/internals/batches.md has the rules. */
 final class Observers {
     static final String OPERATION = "observe_holders";
+    /** The cluster's limit for one call. */
+    private static final int LOCKS_MAX = 1_000;
 
     /**
      * One call. Its result applies only to its own observers, because a later one needs a state that is as recent as its start.
@@ -37,6 +39,10 @@ final class Observers {
         if (isClosed) {
             throw Session.canceled();
         }
+        if (!hasRoomFor(name)) {
+            String detail = "cannot observe " + name + ", because this client already observes " + LOCKS_MAX + " locks";
+            throw new PalisadeException("LIMIT_REACHED", detail, "Close other observers, or use a second client.");
+        }
         if (!isPolling) {
             nodes.threads.execute(this::pollWhileNeeded);
             isPolling = true;
@@ -45,6 +51,10 @@ final class Observers {
         active.add(observer);
         hasNewcomer = true;
         return observer;
+    }
+
+    private boolean hasRoomFor(String name) {
+        return active.size() < LOCKS_MAX || active.stream().map(each -> each.name).filter(each -> !each.equals(name)).distinct().count() < LOCKS_MAX;
     }
 
     /** Does nothing if the observer has already ended. */

@@ -20,6 +20,7 @@ public class NumbersTest {
             entry("confirm_wait_ms", "Wait.GRACE_MILLIS"),
             entry("cleanup_wait_ms", "Wait.CLEANUP_MILLIS_MAX"),
             entry("locks_per_request_max", "LockSetRequest.LOCKS_MAX"),
+            entry("observed_locks_max", "Observers.LOCKS_MAX"),
             entry("outage_warning_ms", "Outage.WARNING_MILLIS"),
             entry("self_wait_warning_ms", "Wait.OWN_LOCK_MILLIS"),
             entry("hold_max_drift_percent", "Acquisition.DRIFT_PERCENT"),

@@ -7,8 +7,10 @@ import static org.junit.Assert.assertTrue;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Arrays;
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.Future;
+import java.util.stream.IntStream;
 import org.junit.After;
 import org.junit.Before;
 import org.junit.Rule;
@@ -47,6 +49,16 @@ public class ObserverIT {
                 assertEquals(second.token(), fast.next().orElseThrow().token());
                 assertEquals(client.holder("leader"), slow.next());
             }
+        }
+    }
+
+    @Test
+    public void onlyTheObserverBeyondTheLimitFails() throws Exception {
+        List<HolderObserver> observers = IntStream.range(0, 1_000).mapToObj(number -> client.observe("many/" + number)).toList();
+        assertEquals("LIMIT_REACHED", assertThrows(PalisadeException.class, () -> client.observe("another")).name());
+        assertTrue(client.observe("many/0").next().isEmpty());
+        for (HolderObserver observer : observers) {
+            assertTrue(observer.next().isEmpty());
         }
     }
 

@@ -231,5 +231,5 @@ def lock_set_asks_for_an_upgrade_of_older_nodes(test):
     problem = json.dumps({"title": "BAD_ARGUMENT", "detail": "unknown field `locks`"})
     proxy.refusal = lambda connection: (400, problem) if '"locks"' in json.dumps(connection.fields) else None
     before, refused, after = actor.lock(f"{test.name}/before"), actor.lock_all(names_of(test)), actor.lock(f"{test.name}/after")
-    assert "upgrade" in refused.fails_with().lower()
+    assert "upgrade" in refused.fails_with("UNKNOWN_CALL").lower()
     assert before.token != after.token

@@ -31,5 +31,5 @@ class Response:
         if name == "UNKNOWN_CALL":
             advice = "This client needs newer nodes, so upgrade the nodes first."
         elif self.status == 400 and any(text in detail for text in LOCKS_ARE_UNKNOWN):
-            detail, advice = "these nodes cannot grant several locks in one request", UPGRADE_ADVICE
+            name, detail, advice = "UNKNOWN_CALL", "these nodes cannot grant several locks in one request", UPGRADE_ADVICE
         return kind(name, detail, advice)

@@ -15,7 +15,8 @@ from palisade_locks.fence import FenceError, MysqlFence, PostgresFence, SqliteFe
 
 FENCES = {"postgres": PostgresFence, "mysql": MysqlFence, "sqlite": SqliteFence}
 DRIVERS = {"postgres": "postgresql+psycopg", "mysql": "mysql+pymysql", "sqlite": "sqlite"}
-OPTIONS = {"postgres": {"prepare_threshold": None}, "mysql": {}, "sqlite": {"timeout": 30}}
+# PyMySQL uses TLS if the server offers it, which would hide its statements from spoiler.py.
+OPTIONS = {"postgres": {"prepare_threshold": None}, "mysql": {"ssl_disabled": True}, "sqlite": {"timeout": 30}}
 
 
 def first_column(db, sql):

@@ -21,7 +21,7 @@ func main() {
 	}
 	scheduler := gocron.NewScheduler(time.UTC)
 	_, err = scheduler.Cron("* * * * *").Do(func() {
-		// A tick keeps its key from 1 s early to 59 s late.
+		// The key stays the same if the tick comes up to 1 s early or 59 s late.
 		key := time.Now().UTC().Add(time.Second).Truncate(time.Minute).Format(time.RFC3339)
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 		defer cancel()

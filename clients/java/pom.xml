@@ -4,7 +4,7 @@
 
   <groupId>palisade</groupId>
   <artifactId>palisade-locks</artifactId>
-  <version>0.4.0</version>
+  <version>0.5.0</version>
 
   <name>Palisade client</name>
   <description>Java client for Palisade, a distributed lock service with fencing tokens</description>

@@ -60,7 +60,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: palisade}
       containers:
         - name: palisade
-          image: palisade:0.4.0
+          image: palisade:0.5.0
           args:
             - serve
             - --name=$(POD)

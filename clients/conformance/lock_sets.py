@@ -1,5 +1,6 @@
 """Checks requests for several locks, which are granted, lost and released together."""
 
+import contextlib
 import json
 import signal
 import time
@@ -120,23 +121,42 @@ def lock_set_canceled_during_its_grant_leaves_no_lock(test):
         wait_until_unused(test, names)
 
 
-@scenario
-def lock_set_survives_a_lost_response(test):
+@contextlib.contextmanager
+def lost_grant(test, names):
+    """Yields an actor, its request and the first lock's token. The response with that grant is lost after the block.
+
+    There is only one request, because a client sends no further batch of a session until it has the response to the last one.
+    """
     relay, context = test.use_relay()
-    actor, names = anchored_actor(test, context), names_of(test)
+    actor = anchored_actor(test, context)
     # The Rust client opens a session for its first multi-lock request.
     first = actor.lock_all(names)
     first.result()
     actor.unlock(first).result()
     with relay.responses_held_back():
-        kept, canceled = actor.lock_all(names), actor.lock_all([f"{name}/canceled" for name in names])
-        token = wait_until(lambda: test.state()["token"], "the cluster has granted the locks")
-        actor.cancel(canceled)
+        call = actor.lock_all(names)
+        yield actor, call, wait_until(lambda: test.state()["token"], "the cluster has granted the locks")
         relay.close_connections()
-    assert_holds(test, kept, names)
-    assert kept.locks[test.name]["token"] == token
-    canceled.fails_with("canceled")
-    wait_until_unused(test, [f"{name}/canceled" for name in names])
+
+
+@scenario
+def lock_set_survives_a_lost_response(test):
+    names = names_of(test)
+    with lost_grant(test, names) as (_, call, token):
+        assert not call.answer.done()
+    assert_holds(test, call, names)
+    assert call.locks[test.name]["token"] == token
+
+
+@scenario
+def lock_set_canceled_after_a_lost_response_leaves_no_lock(test):
+    names = names_of(test)
+    with lost_grant(test, names) as (actor, call, _):
+        actor.cancel(call)
+        # The cancellation is asynchronous, and would come too late if the client could repeat its request first.
+        time.sleep(0.5)
+    call.fails_with("canceled")
+    wait_until_unused(test, names)
 
 
 @scenario

@@ -35,13 +35,19 @@ impl History {
             return Err("no trace has an entry; run debug builds with PALISADE_TEST_TRACE".into());
         }
         // A trace has no results, so this computes them again. The nodes compare the hashes of their own tables.
-        let (mut history, mut table) = (Self::new(1.0), LockTable::new());
+        let (mut history, mut table) = (Self::read_calls(folder)?, LockTable::new());
         for (index, copies) in log {
             let applied = table.apply(index, &copies[0].2);
             for (node, at, envelope) in copies {
                 history.applied(&node, at, index, &envelope, &applied);
             }
         }
+        Ok(history)
+    }
+
+    /// Reads only `calls.jsonl` in a folder.
+    pub fn read_calls(folder: &Path) -> Result<Self, Box<dyn Error>> {
+        let mut history = Self::new(1.0);
         for (number, line) in (1..).zip(fs::read_to_string(folder.join("calls.jsonl"))?.lines()) {
             history.called(serde_json::from_str(line).map_err(|why| format!("calls.jsonl:{number}: {why}"))?);
         }

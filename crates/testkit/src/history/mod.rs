@@ -8,10 +8,13 @@
 //! 2. `replies` compares what each client was told with the timeline, between the start and the end of its call.
 //! 3. `safety` checks leases, lock-delays and writes.
 //!
+//! Without a log, [`History::check_calls`] can still compare the calls with each other.
+//!
 //! Comments such as "invariant 9" refer to the numbers in section 15 of docs/internals/spec.md.
 
 mod call;
 mod files;
+mod observed;
 mod replay;
 mod replies;
 mod safety;
@@ -138,6 +141,11 @@ impl History {
         verdict.count(self.log.values().map(|entry| format!("command: {}", entry.envelope.command)));
         verdict.count(self.calls.iter().map(|call| format!("told: {}", call.told.name())));
         verdict
+    }
+
+    /// Returns the contradictions among the calls alone. No admin may have ended a hold.
+    pub fn check_calls(&self) -> Vec<String> {
+        observed::check(&self.calls)
     }
 
     /// Returns a hash of all entries and calls. Tests compare it to check that the same seed gives the same run.

@@ -19,7 +19,7 @@ pub(super) fn check(calls: &[Call], timeline: &Timeline, slowest_clock: f64) -> 
     errors
 }
 
-fn is_same_slot(a: &Hold, b: &Hold) -> bool {
+pub(super) fn is_same_slot(a: &Hold, b: &Hold) -> bool {
     (&a.lock, a.slot) == (&b.lock, b.slot)
 }
 
@@ -69,7 +69,7 @@ fn check_leases(calls: &[Call], timeline: &Timeline, slowest_clock: f64, errors:
 }
 
 /// Checks that two clients never work at the same time, unless both are shared holders with the same token.
-fn check_overlaps(calls: &[Call], errors: &mut Vec<String>) {
+pub(super) fn check_overlaps(calls: &[Call], errors: &mut Vec<String>) {
     let mut by_slot: BTreeMap<(&str, u32), Vec<_>> = BTreeMap::new();
     for call in calls {
         if let Told::Used { hold, shared } = &call.told {
@@ -120,7 +120,7 @@ fn check_delays(timeline: &Timeline, slowest_clock: f64, errors: &mut Vec<String
 }
 
 /// Checks that a resource rejects exactly the tokens that are lower than one that it has accepted (invariant 9).
-fn check_writes(calls: &[Call], errors: &mut Vec<String>) {
+pub(super) fn check_writes(calls: &[Call], errors: &mut Vec<String>) {
     let mut marks: BTreeMap<(&str, u32), u64> = BTreeMap::new();
     for call in calls {
         let Told::Wrote { hold, accepted } = &call.told else { continue };

@@ -90,12 +90,15 @@ fn history(log: Vec<(u64, Command)>, slowest_clock: f64) -> History {
 }
 
 fn violations(calls: Vec<(u64, u64, Told)>) -> Vec<String> {
-    let mut history = history(log(), 1.0);
+    with_calls(history(log(), 1.0), calls).check().violations
+}
+
+fn with_calls(mut history: History, calls: Vec<(u64, u64, Told)>) -> History {
     for (start, end, told) in calls {
         let (start, end) = (Duration::from_millis(start), Duration::from_millis(end));
         history.called(Call { client: "c".to_owned(), start, end, told });
     }
-    history.check().violations
+    history
 }
 
 #[track_caller]
@@ -138,7 +141,29 @@ fn replies_that_were_true_during_their_calls_pass() {
         (4_020, 4_020, wrote(8, true)),
         (4_030, 4_030, wrote(5, false)),
     ];
+    assert_eq!(with_calls(History::new(1.0), calls.clone()).check_calls(), Vec::<String>::new());
     assert_eq!(violations(calls), Vec::<String>::new());
+}
+
+#[test]
+fn calls_that_contradict_each_other_are_found_without_a_log() {
+    let checked = |token, is_current| Told::Checked { hold: hold(token), is_current };
+    let correct = [(90, 110, granted(5, "")), (110, 2_700, used(5)), (190, 4_010, granted(8, ""))];
+    let cases = [
+        (vec![(4_020, 4_030, granted(8, ""))], "issued twice"),
+        (vec![(4_020, 4_030, granted(7, ""))], "lower than one that was granted before"),
+        (vec![(190, 2_000, granted(6, ""))], "before its local lease"),
+        (vec![(200, 210, checked(5, false))], "before its local lease"),
+        (vec![(4_020, 4_030, checked(5, true))], "ended before the check"),
+        (vec![(3_000, 3_010, checked(5, false)), (3_020, 3_030, checked(5, true))], "ended before the check"),
+        (vec![(4_020, 4_030, holders(&[5]))], "this hold had ended"),
+        (vec![(200, 210, holders(&[]))], "a holder is missing"),
+        (vec![(2_600, 5_000, used(8))], "two holders overlap"),
+        (vec![(4_020, 4_020, wrote(8, true)), (4_030, 4_030, wrote(5, true))], "stale write"),
+    ];
+    for (wrong, text) in cases {
+        assert_finds(&with_calls(History::new(1.0), [&correct, &wrong[..]].concat()).check_calls(), text);
+    }
 }
 
 #[test]

@@ -7,7 +7,7 @@ import threading
 import time
 
 import network
-from cluster import PROGRAM
+from cluster import TARGET
 from history import now
 
 from actor import Actor, Call
@@ -15,7 +15,7 @@ from actor import Actor, Call
 LANGUAGES = ["rust", "python", "python-async", "go", "java", "node"]
 # With the other clients, an unlock can succeed although the lock has expired instead, because the work has ended in time.
 CONFIRM_RELEASES = {"rust"}
-EXAMPLES = PROGRAM.parent / "examples"
+EXAMPLES = TARGET / "debug/examples"
 TTL_SECONDS, WAIT_MS = 3, 5_000
 # A call that takes longer hangs. Each call has a limit of at most 15 s, but its client may be frozen meanwhile.
 HANG_SECONDS = 180

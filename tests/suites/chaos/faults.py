@@ -14,13 +14,17 @@ import subprocess
 import time
 from pathlib import Path
 
+import corruption
+import fake_clock
 import network
-from cluster import NODES
+from cluster import NODES, PROGRAM
 
 # A fault ends after this time even if it hasn't struck, because another fault may be in its way. It is then repeated alone.
 STRIKE_SECONDS = 20
 # The load usually fills the spare segments of a node in less than this time.
 SPARE_SECONDS = 8
+# In seconds: a little more than a lease, an hour, and ten years.
+CLOCK_JUMPS = [10, 3600, 10 * 365 * 86_400]
 
 
 def last(trial, fault, has_struck):
@@ -49,12 +53,76 @@ def replace_node(trial, fault, node):
     """Starts a node again with its old name and an empty data directory, and waits until it has become a voter."""
     with trial.nodes.dying(node):
         time.sleep(fault.seconds / 4)
+    return start_empty(trial, node)
+
+
+def start_empty(trial, node):
     shutil.rmtree(trial.nodes.data_of(node))
     trial.nodes.disks[node].commit_journal()
     trial.nodes.forget_segments(node)
     trial.nodes.start(node)
     after = trial.wait_until(trial.nodes.find_healthy, f"the new n{node + 1} becomes a voter")
     return {voter["id"] for voter in after["nodes"]} != {voter["id"] for voter in trial.status["nodes"]}
+
+
+def corrupt_file(trial, fault, node):
+    """Damages files of a killed node until it refuses to start, and then replaces it as the manual says.
+
+    Damage can hit bytes that are no longer in use, and the node then continues. It must notice damage in its newest snapshot.
+    """
+    chance, nodes = random.Random(fault.seed), trial.nodes
+    trial.wait_until(lambda: corruption.snapshots(nodes.data_of(node)), f"n{node + 1} has a snapshot")
+    for choose in corruption.choose_log_file, corruption.choose_log_file, corruption.choose_newest_snapshot:
+        with nodes.dying(node):
+            pass
+        what = corruption.damage(choose(nodes.data_of(node), chance), chance)
+        trial.note(f"has {what}")
+        if has_refused_its_data(trial, node):
+            return start_empty(trial, node)
+    raise AssertionError(f"n{node + 1} has started, although the test has {what}")
+
+
+def has_refused_its_data(trial, node):
+    """Starts a node, and waits until it is a healthy voter or has exited."""
+    nodes, start = trial.nodes, trial.nodes.log_of(node).stat().st_size
+    with nodes.allowed_to_exit(node):
+        nodes.start(node)
+        trial.wait_until(lambda: nodes.has_exited(node) or nodes.find_healthy(), f"n{node + 1} joins or exits")
+        if not nodes.has_exited(node):
+            return False
+        nodes.kill(node)
+    said = nodes.log_of(node).read_bytes()[start:].decode()
+    assert "is damaged" in said, f"n{node + 1} has exited without naming the damage:\n{said}"
+    return True
+
+
+def jump_clock(trial, fault, node):
+    """Moves a node's wall clock forward or backward, and later sets it right, which is a jump in the other direction."""
+    chance, nodes = random.Random(fault.seed), trial.nodes
+    offset = chance.choice(CLOCK_JUMPS) * chance.choice([1, -1])
+
+    def has_struck():
+        problems = nodes.request(node, "/v1/get_status")[1].get("problems", [])
+        return any(problem["code"] == "clock_offset" for problem in problems)
+
+    fake_clock.set_offset(nodes.clock_of(node), offset)
+    try:
+        return last(trial, fault, has_struck)
+    finally:
+        fake_clock.set_offset(nodes.clock_of(node), 0)
+
+
+def switch_release(trial, fault, node):
+    """Kills a node, and starts it as the other release. Both releases stay in the cluster."""
+    nodes = trial.nodes
+    if nodes.programs.count(nodes.programs[node]) == 1:
+        node = (node + 1) % len(NODES)
+    with nodes.dying(node):
+        time.sleep(fault.seconds)
+    nodes.programs[node] = nodes.setup.previous if nodes.programs[node] == PROGRAM else PROGRAM
+    nodes.start(node)
+    status = trial.wait_until(nodes.find_healthy, f"n{node + 1} joins as {nodes.programs[node]}")
+    return len({(each["version"], each["commit"]) for each in status["nodes"]}) == 2
 
 
 def slow_disk(trial, fault, node):

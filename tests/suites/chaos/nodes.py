@@ -1,13 +1,16 @@
-"""Three nodes with TLS, each on an ext4 disk of its own. Each process writes a trace of the entries that it applies."""
+"""Three nodes with TLS and I/O threads, each on an ext4 disk of its own. A debug build traces the entries that it applies."""
 
 import collections
 import contextlib
+import dataclasses
 import itertools
 import os
 import re
 import subprocess
 import threading
+from pathlib import Path
 
+import fake_clock
 import network
 from cluster import NODES, Cluster, wait_until
 from disk import Disk
@@ -15,6 +18,14 @@ from disk import Disk
 # With these settings, a node reuses a segment of its log after a few seconds.
 SEGMENT_BYTES = 256 << 10
 OPTIONS = ["--snapshot-count", "150", "--snapshot-catchup-entries", "50"]
+
+
+@dataclasses.dataclass(frozen=True)
+class Setup:
+    engine: str
+    is_debug_build: bool
+    # A build of an earlier release, which some of the nodes run.
+    previous: Path | None
 
 
 def unmount(disk):
@@ -27,9 +38,12 @@ def unmount(disk):
 class Nodes(Cluster):
     """Keeps its files in `folder`. Threads can act on different nodes at the same time."""
 
-    def __init__(self, folder, engine):
-        super().__init__(*OPTIONS, "--storage", engine, has_fast_timers=True)
-        self.engine, self._may_stop = engine, set()
+    def __init__(self, folder, setup):
+        super().__init__(*OPTIONS, "--storage", setup.engine, has_fast_timers=True)
+        self.setup, self._may_stop = setup, set()
+        self.environment.setdefault("PALISADE_IO_THREADS", "2")
+        if setup.previous:
+            self.programs[1] = setup.previous
         self.folder, self.key, self.context = folder, folder / "cluster.key", folder / "root.json"
         self.groups, self.disks = [network.new_group() for _ in NODES], []
         self._starts = [itertools.count(1) for _ in NODES]
@@ -40,6 +54,7 @@ class Nodes(Cluster):
     def __enter__(self):
         for node in NODES:
             (folder := self.folder / f"n{node + 1}").mkdir()
+            fake_clock.set_offset(self.clock_of(node), 0)
             self.disks.append(Disk(folder).__enter__())
         return super().__enter__()
 
@@ -55,6 +70,9 @@ class Nodes(Cluster):
     def log_of(self, node):
         return self.folder / f"n{node + 1}.log"
 
+    def clock_of(self, node):
+        return self.folder / f"n{node + 1}.clock"
+
     def remount(self, node):
         unmount(self.disks[node])
         self.disks[node].__enter__()
@@ -65,7 +83,8 @@ class Nodes(Cluster):
     def start(self, node):
         name = f"n{node + 1}"
         members = ",".join(f"n{other + 1}={self.peers[other]}" for other in NODES)
-        command = [*network.in_group(self.groups[node]), self.programs[node], "serve", "--name", name, "--members", members]
+        clock = fake_clock.launcher(self.clock_of(node)) if self.setup.is_debug_build else []
+        command = [*network.in_group(self.groups[node]), *clock, self.programs[node], "serve", "--name", name, "--members", members]
         command += ["--key", self.key, "--listen", self.endpoints[node], "--peer-listen", self.peers[node]]
         command += ["--data-dir", self.data_of(node), *self.options[node]]
         trace = self.folder / f"{name}-{next(self._starts[node])}.trace"
@@ -90,7 +109,7 @@ class Nodes(Cluster):
     @contextlib.contextmanager
     def short_of_space(self, node):
         """sled can't continue if the disk fills up during one of its writes. Such a node starts again after the block."""
-        if self.engine == "sled":
+        if self.setup.engine == "sled":
             self._may_stop.add(node)
         yield
         if node in self._may_stop:
@@ -99,6 +118,12 @@ class Nodes(Cluster):
                 assert "No space left on device" in self.log_of(node).read_text()[-4000:], self.logs()
                 self.start(node)
             self._may_stop.remove(node)
+
+    @contextlib.contextmanager
+    def allowed_to_exit(self, node):
+        self._may_stop.add(node)
+        yield
+        self._may_stop.remove(node)
 
     def has_exited(self, node):
         return self._processes[node].poll() is not None
@@ -137,7 +162,7 @@ class Nodes(Cluster):
     def check_engine(self):
         for node in NODES:
             has_segments = any(self.data_of(node).glob("log/segment-*"))
-            assert has_segments == (self.engine == "segments"), f"n{node + 1} doesn't use the engine {self.engine}"
+            assert has_segments == (self.setup.engine == "segments"), f"n{node + 1} doesn't use the engine {self.setup.engine}"
 
     def have_reused_segments(self):
         """Reads the headers of the log files. Returns whether each node has had two different segments in one file so far."""

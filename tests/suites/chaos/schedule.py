@@ -37,7 +37,7 @@ def draw_fault(chance, kind, role=None):
     return Fault(kind, role, chance.choice(LANGUAGES), round(delay, 2), round(seconds, 2), chance.randrange(10**6))
 
 
-def draw(seed, cuts):
+def draw(seed, cuts, setup):
     """Returns rounds with each kind of fault, and `cuts` power failures of all nodes. One of these is the last round."""
     chance = random.Random(seed)
     kinds = chance.sample(NODE_FAULTS, len(NODE_FAULTS))
@@ -53,7 +53,15 @@ def draw(seed, cuts):
     # One fault outlasts the leases and the timeouts of connections. More of these would make a run too long.
     faults, place = chance.choice([(faults, place) for faults in rounds[:4] for place in range(len(faults))])
     faults[place] = dataclasses.replace(faults[place], seconds=round(chance.uniform(4, 8), 2))
+    if setup.is_debug_build:
+        # These overlap with other faults of the same node, so that elections and leases have to cope with them.
+        for faults in chance.sample(rounds[:4], 2):
+            faults.append(draw_fault(chance, "jump_clock", faults[0].role))
     last = rounds.pop()
+    # No other node fails in this round, because the cluster must be able to replace the damaged one.
+    rounds.append([draw_fault(chance, "corrupt_file")])
+    if setup.previous:
+        rounds += [[draw_fault(chance, "switch_release"), draw_fault(chance, kind)] for kind in CLIENT_FAULTS]
     chance.shuffle(rounds)
     return [*rounds, last]
 

@@ -29,9 +29,9 @@ class Trial:
     `status` is that of the cluster at the start of the present round. `roles` has its leader, and then its followers.
     """
 
-    def __init__(self, folder, actors, seed, engine, *, has_fence):
+    def __init__(self, folder, actors, seed, setup, *, has_fence):
         self.folder, self._actors, self._seed, self._has_fence = folder, actors, seed, has_fence
-        self._engine = engine
+        self._setup = setup
         self.struck, self.status, self.roles, self.clients = collections.Counter(), None, [], {}
         self._stopping, self._failures, self._threads = threading.Event(), [], []
 
@@ -40,7 +40,7 @@ class Trial:
         with contextlib.ExitStack() as stack:
             self._journal = stack.enter_context((self.folder / "faults.log").open("w", buffering=1))
             self._history = History(stack.enter_context((self.folder / "calls.jsonl").open("w")))
-            self.nodes = stack.enter_context(Nodes(self.folder, self._engine))
+            self.nodes = stack.enter_context(Nodes(self.folder, self._setup))
             cluster_id = self.nodes.call("get_status")["cluster_id"]
             store = SharedSet(self.folder / "set.db", self._history, cluster_id, has_fence=self._has_fence)
             stack.callback(store.close)
@@ -87,7 +87,7 @@ class Trial:
         self._threads.append(thread)
         return thread
 
-    def _note(self, text):
+    def note(self, text):
         """Writes to faults.log. It has both the time of the nodes' logs and that of the history."""
         clock = datetime.datetime.now(datetime.UTC).isoformat(timespec="milliseconds")
         self._journal.write(f"{clock} {time.clock_gettime(time.CLOCK_BOOTTIME):.3f} {text}\n")
@@ -96,7 +96,7 @@ class Trial:
     def _working(self, store):
         """Runs the clients and their workload during the block."""
         workload = Workload(self._history, store, self._stopping)
-        observers = [Observer(self.nodes, node) for node in NODES]
+        observers, filler = [Observer(self.nodes, node) for node in NODES], Observer(self.nodes, 0)
 
         def repeat(step, caller):
             chance = random.Random(f"{self._seed} {step.__name__} {caller.name}")
@@ -110,6 +110,8 @@ class Trial:
                     self._spawn(repeat, step, client)
             for observer in observers:
                 self._spawn(repeat, workload.step_observe, observer)
+            if not self._setup.is_debug_build:
+                self._spawn(repeat, workload.step_ballast, filler)
             yield
             self._stopping.set()
             self.wait_until(lambda: not any(thread.is_alive() for thread in self._threads), "all calls end")
@@ -123,14 +125,14 @@ class Trial:
                 client.close()
             for thread in self._threads:
                 thread.join()
-            for observer in observers:
+            for observer in [*observers, filler]:
                 observer.close()
 
     def _play_rounds(self, rounds):
         self._wait_for_each_client()
         for faults_of_round in rounds:
             # The last round is a power failure of all nodes, whose recovery then has to read reused files.
-            if self._has_fence and self._engine == "segments" and faults_of_round is rounds[-1]:
+            if self._has_fence and self._setup.engine == "segments" and faults_of_round is rounds[-1]:
                 self.wait_until(self.nodes.have_reused_segments, "each node reuses a segment of its log")
             for missed in self._play_round(faults_of_round):
                 is_made_up = any(not self._play_round([missed]) for _ in range(1, ATTEMPTS_MAX))
@@ -152,9 +154,9 @@ class Trial:
         def cause(fault):
             time.sleep(fault.delay)
             node = self.roles[fault.role]
-            self._note(f"begins: {fault}, node n{node + 1}")
+            self.note(f"begins: {fault}, node n{node + 1}")
             has_struck = getattr(faults, fault.kind)(self, fault, node)
-            self._note(f"ends: {fault.kind}, which has {'struck' if has_struck else 'missed'}")
+            self.note(f"ends: {fault.kind}, which has {'struck' if has_struck else 'missed'}")
             if not has_struck:
                 missed.append(fault)
 
@@ -165,7 +167,7 @@ class Trial:
         grants = self._history.count("granted") + GRANTS_PER_ROUND
         self.wait_until(lambda: self._history.count("granted") >= grants, f"grants resume after {faults_of_round}")
         self.nodes.have_reused_segments()
-        self._note("the cluster has recovered")
+        self.note("the cluster has recovered")
         return missed
 
     def _wait_for_each_client(self):
@@ -183,6 +185,7 @@ class Trial:
         self.wait_until(lambda: min(read("applied")) >= committed, "all nodes apply the whole log")
 
     def _check_history(self):
-        result = subprocess.run([EXAMPLES / "check-history", self.folder], capture_output=True, text=True)
+        options = [] if self._setup.is_debug_build else ["--untraced"]
+        result = subprocess.run([EXAMPLES / "check-history", self.folder, *options], capture_output=True, text=True)
         assert result.returncode == 0, f"the checker has refused the history:\n{result.stdout}{result.stderr}"
         return result.stdout.strip()

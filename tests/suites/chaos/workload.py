@@ -71,6 +71,12 @@ class Workload:
             assert state in ("current", "superseded", "ended"), f"{observer.name} has checked {grant.hold}: {answer}"
             self._history.record(observer.name, start, now(), "checked", hold=grant.hold, is_current=state == "current")
 
+    def step_ballast(self, observer, chance):
+        """Writes large entries, so that a release build fills and reuses its log segments, whose size a test can't change."""
+        key = chance.randbytes(16).hex()
+        locks = [{"number": number, "lock": f"ballast/{key}/{number}", "metadata": BALLAST} for number in range(1, 21)]
+        observer.ask("batch", key=key, ttl_ms=2000, acquire=locks, close=True)
+
     def _keep(self, grant, seconds):
         deadline = time.monotonic() + seconds
         while grant.client.check(grant) and (rest := deadline - time.monotonic()) > 0 and not self._stopping.is_set():

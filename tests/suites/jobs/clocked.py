@@ -1,16 +1,14 @@
 """A node and its jobs on a wall clock that the test sets."""
 
-import glob
 import subprocess
 import time
 from datetime import datetime
 from pathlib import Path
 
+import fake_clock
 from cluster import PROGRAM, Cluster
 
 SHOW_TIME = 'echo "$PALISADE_IDEMPOTENCY_KEY" | cut -d T -f 2 | cut -c 1-5'
-# libfaketime fails if a killed process with the same ID has left its semaphore behind.
-CLEAN = ["sh", "-c", 'rm -f /dev/shm/sem.faketime_sem_$$ /dev/shm/faketime_shm_$$; exec env "$@"', "sh"]
 
 
 def offset(when):
@@ -23,10 +21,8 @@ class Site(Cluster):
     def __init__(self):
         super().__init__(size=1)
         self.clock, self.jobs = self.folder / "clock", []
-        self.clock.write_text("+0")
-        [library] = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")
-        self.launcher = [*CLEAN, f"LD_PRELOAD={library}", f"FAKETIME_TIMESTAMP_FILE={self.clock}", "FAKETIME_NO_CACHE=1"]
-        self.launcher += ["FAKETIME_DONT_FAKE_MONOTONIC=1", "FAKETIME_FORCE_MONOTONIC_FIX=0"]
+        fake_clock.set_offset(self.clock, 0)
+        self.launcher = fake_clock.launcher(self.clock)
         self.environment["TZ"] = "UTC"
 
     def __exit__(self, *error):
@@ -42,8 +38,7 @@ class Site(Cluster):
             Path("/dev/shm", name).unlink(missing_ok=True)
 
     def at(self, when):
-        self.clock.with_suffix(".new").write_text(offset(when))
-        self.clock.with_suffix(".new").replace(self.clock)
+        fake_clock.set_offset(self.clock, int(offset(when)))
         return self
 
     def launch(self, *arguments, **variables):

@@ -1,6 +1,6 @@
 # A tag such as v1.2.3 builds the archive, the Debian package, the wheel and an image for x86_64 and aarch64, and the packages of
-# the clients. If all tests and builds succeed, the workflow pushes the image and drafts a release with the files. It uploads
-# nothing to PyPI, npm and the like.
+# the clients. If all tests succeed and both binaries qualify, the workflow pushes the image and drafts a release with the files.
+# It uploads nothing to PyPI, npm and the like.
 name: Release
 
 on:
@@ -57,6 +57,28 @@ jobs:
       - uses: actions/upload-artifact@v4
         with: { name: "image-${{ matrix.processor }}", path: "${{ matrix.processor }}.tar", if-no-files-found: error }
 
+  qualify:
+    needs: program
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { runner: ubuntu-24.04, processor: x86_64 }
+          - { runner: ubuntu-24.04-arm, processor: aarch64 }
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 240
+    steps:
+      - uses: actions/checkout@v4
+        # The previous release is built from the history.
+        with: { fetch-depth: 0, persist-credentials: false }
+      - uses: ./.github/actions/prepare
+      - uses: actions/download-artifact@v4
+        with: { name: "dist-${{ matrix.processor }}", path: "${{ runner.temp }}" }
+      - name: Qualify the binary in the archive
+        run: |
+          tar -xzf "$RUNNER_TEMP"/*.tar.gz --strip-components=1 --directory "$RUNNER_TEMP"
+          .ci/qualify "$RUNNER_TEMP/palisade" --in-place
+
   clients:
     needs: program
     runs-on: ubuntu-24.04
@@ -77,7 +99,7 @@ jobs:
 
   # Only this job may write. It runs no code of the repository or of its dependencies.
   publish:
-    needs: [tests, checks, program, clients]
+    needs: [tests, checks, program, qualify, clients]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:

@@ -1,10 +1,14 @@
-"""Finds the releases, what was recorded of them, and their source code."""
+"""Finds the releases, what was recorded of them, and their source code.
+
+As a script, it prints the release before this checkout. With `--build`, it compiles that release and prints its program's path.
+"""
 
 import functools
 import json
 import os
 import shutil
 import subprocess
+import sys
 import tempfile
 
 import difference
@@ -70,3 +74,8 @@ def assert_kept(released, current, what):
     assert released, f"found no {what} in the release"
     lost = sorted(set(released) - set(current))
     assert not lost, f"these released {what} are gone or have changed (see docs/guarantees.md):\n" + "\n".join(lost)
+
+
+if __name__ == "__main__":
+    previous = predecessor("HEAD")
+    print(build(previous) if sys.argv[1:] == ["--build"] else previous)

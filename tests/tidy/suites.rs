@@ -40,7 +40,8 @@ fn ci_runs_every_suite() {
     let packages = manifests["packages"].as_array().unwrap().iter();
     let targets = packages.flat_map(|package| package["targets"].as_array().unwrap());
     let suites = targets.filter(|target| target["kind"][0] == "test" && target["test"] == false);
-    let script = fs::read_to_string(root().join(".ci/steps")).unwrap();
+    let read = |path| fs::read_to_string(root().join(path)).unwrap();
+    let script = read(".ci/steps") + &read(".ci/qualify-steps");
     let problems = suites.flat_map(|suite| {
         let path = suite["src_path"].as_str().unwrap();
         let needs = check_needs(path, &fs::read_to_string(path).unwrap());

@@ -93,6 +93,10 @@ def has_refused_its_data(trial, node):
         nodes.kill(node)
     said = nodes.log_of(node).read_bytes()[start:].decode()
     assert "is damaged" in said, f"n{node + 1} has exited without naming the damage:\n{said}"
+    if "sled could not read it" in said:
+        # The node has caught a panic of sled, which mustn't count as one of its own.
+        trial.note(said)
+        os.truncate(nodes.log_of(node), start)
     return True
 
 

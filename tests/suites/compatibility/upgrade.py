@@ -2,9 +2,12 @@
 
 Then the release restores a backup of the tested program, and its own clients and conformance suite run against that program.
 
-    tests/suites/compatibility/run --upgrade [RELEASE...]
+    tests/suites/compatibility/run --upgrade [--release-build] [RELEASE...]
+
+--release-build leaves out the job keys, which need a preloaded library that a static binary ignores, and the release's clients.
 """
 
+import argparse
 import contextlib
 import json
 import operator
@@ -168,13 +171,18 @@ def go_back(release, old, folder, cli):
 
 
 if __name__ == "__main__":
-    for release in sys.argv[1:] or RELEASES:
+    parser = argparse.ArgumentParser(usage=__doc__)
+    parser.add_argument("releases", nargs="*")
+    parser.add_argument("--release-build", action="store_true")
+    options = parser.parse_args()
+    for release in options.releases or RELEASES:
         program = build(release)
         for engine in stored.ENGINES:
             upgrade(release, program, engine)
         keep_history(release, program)
-        upgrade_jobs.keep_keys(release, with_release(Cluster(), program), restart)
         for cli in (program, PROGRAM):
             with tempfile.TemporaryDirectory() as temporary:
                 go_back(release, program, Path(temporary), cli)
-        run_in(release, "clients/check", PALISADE_BIN=str(PROGRAM))
+        if not options.release_build:
+            upgrade_jobs.keep_keys(release, with_release(Cluster(), program), restart)
+            run_in(release, "clients/check", PALISADE_BIN=str(PROGRAM))

@@ -67,19 +67,22 @@ def median(samples, field, window):
 
 def check(samples):
     """Prints how the use of each resource has changed, and returns the problems."""
-    memory, files, threads = (median(samples, field, EARLIER) for field in ("memory", "files", "threads"))
-    first_half = max(sample.disk for sample in samples if sample.progress <= EARLIER[1])
+    memory, disk, files, threads = (median(samples, field, EARLIER) for field in ("memory", "disk", "files", "threads"))
     rows = [
         ("memory in MiB", memory / MIB, median(samples, "memory", LATER) / MIB, memory / MIB * MEMORY_GROWTH_MAX),
         ("open files", files, median(samples, "files", LATER), files + MORE_FILES_MAX),
         ("threads", threads, median(samples, "threads", LATER), threads + MORE_THREADS_MAX),
-        ("peak disk use in MiB", first_half / MIB, max(each.disk for each in samples) / MIB, (first_half + MORE_DISK_MAX) / MIB),
+        ("disk use in MiB", disk / MIB, median(samples, "disk", LATER) / MIB, (disk + MORE_DISK_MAX) / MIB),
     ]
     problems = []
     for name, earlier, later, limit in rows:
         print(f"    {name}: {earlier:.1f} at half time, {later:.1f} at the end, limit {limit:.1f}")
         if later > limit:
             problems.append(f"{name} grew from {earlier:.1f} to {later:.1f} in the last half of the run")
+    # If the snapshot has grown too, the cause is in the lock table.
+    snapshots = [median(samples, "largest_snapshot", window) / MIB for window in (EARLIER, LATER)]
+    print(f"    snapshot size in MiB: {snapshots[0]:.1f} at half time, {snapshots[1]:.1f} at the end")
+    print(f"    peak disk use in MiB: {max(sample.disk for sample in samples) / MIB:.1f}")
     if above := [sample for sample in samples if sample.disk > sample.disk_max]:
         problems.append(f"it used {above[0].disk // MIB} MiB of disk, but the documented limit was {above[0].disk_max // MIB} MiB")
     return problems

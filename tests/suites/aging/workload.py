@@ -1,6 +1,6 @@
 """What the clients of a cluster do in a month, at a higher rate. Nearly every lock name, session and connection is new.
 
-The rates fill the nodes' bounded histories within the first third of an hour. Otherwise, those would look like leaks.
+The nodes' large bounded histories must fill up in the first half of the run, or they would look like leaks.
 """
 
 import collections
@@ -16,6 +16,8 @@ import time
 from cluster import NODES, PROGRAM, CallFailed, wait_until
 
 LARGE_TEXT = "x" * 4_000
+# About 13 sessions end per second, so the default of 65,536 would take longer than the run to fill.
+ENDED_SESSIONS_MAX = 8_192
 # Calls may fail while the leader changes or the key is rotated, but a run in which many fail hasn't tested what it should.
 FAILED_SHARE_MAX = 0.1
 FAILURES = (CallFailed, OSError, http.client.HTTPException, subprocess.SubprocessError)
@@ -37,6 +39,7 @@ class Workload(contextlib.ExitStack):
         self._environment = cluster.environment | {"PALISADE_CONTEXT": str(self.context)}
 
     def __enter__(self):
+        self._cluster.call("set_settings", settings={"ended_sessions_max": ENDED_SESSIONS_MAX})
         command = [PROGRAM, "--quiet", "lock", "held", "cat"]
         self._holder = self.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, env=self._environment))
         self.callback(self._holder.kill)

@@ -3,6 +3,7 @@
 use std::fs;
 use std::future::poll_fn;
 use std::io;
+use std::process::Command;
 use std::task::Poll;
 
 use rustix::process::Signal;
@@ -104,9 +105,44 @@ pub(super) fn bit(signal: Signal) -> u64 {
     1 << (signal.as_raw() - 1)
 }
 
-/// Returns the mask of ignored signals. It is 0 on systems without `/proc`.
+/// Returns the mask of ignored signals. It is 0 on systems that have neither `/proc` nor `/bin/sh`.
 fn ignored() -> u64 {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0)
+    ignored_in_proc().unwrap_or_else(|| ignored_by_shell(Command::new("/bin/sh")))
+}
+
+fn ignored_in_proc() -> Option<u64> {
+    let status = fs::read_to_string("/proc/self/status").ok()?;
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"))?;
+    u64::from_str_radix(mask.trim(), 16).ok()
+}
+
+/// Asks a shell which of the signals that this module catches it has inherited as ignored. Asking the kernel needs `unsafe`.
+///
+/// POSIX doesn't let a script trap such a signal. So the shell sends each signal to itself, and prints those whose trap didn't run.
+fn ignored_by_shell(mut shell: Command) -> u64 {
+    const SCRIPT: &str = r#"for n do ignored=$n; trap ignored= "$n"; kill -"$n" $$; echo $ignored; done"#;
+    let numbers = FORWARDED.into_iter().chain([Signal::XFSZ]).map(|signal| signal.as_raw().to_string());
+    let output = shell.env_clear().args(["-c", SCRIPT, "sh"]).args(numbers).output();
+    let printed = output.map(|output| output.stdout).unwrap_or_default();
+    let signals = String::from_utf8_lossy(&printed);
+    let signals = signals.lines().filter_map(|number| Signal::from_named_raw(number.parse().ok()?));
+    signals.fold(0, |mask, signal| mask | bit(signal))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shell_finds_exactly_the_signals_inherited_as_ignored() {
+        let asked = FORWARDED.into_iter().chain([Signal::XFSZ]);
+        // The tests themselves may ignore signals, for example under `nohup`.
+        let inherited = ignored() & asked.clone().map(bit).sum::<u64>();
+        assert_eq!(inherited & bit(Signal::TERM), 0);
+        for signal in asked {
+            let mut shell = Command::new("/bin/sh");
+            shell.args(["-c", &format!(r#"trap '' {}; exec /bin/sh "$@""#, signal.as_raw()), "sh"]);
+            assert_eq!(ignored_by_shell(shell), inherited | bit(signal), "{signal:?}");
+        }
+    }
 }

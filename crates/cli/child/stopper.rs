@@ -109,6 +109,7 @@ impl Stopper {
         }
     }
 
+    #[cfg(target_os = "linux")]
     pub(super) fn has_stopped(&self) -> bool {
         self.phase >= Phase::Terminating
     }

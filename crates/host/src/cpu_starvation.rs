@@ -25,6 +25,7 @@ impl CpuStarvation {
     }
 
     /// Reads the counters from the operating system.
+    #[cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "only Linux has these counters"))]
     pub(crate) fn read() -> Self {
         let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
         let stats = stat_files(&groups).into_iter().find_map(|path| fs::read_to_string(path).ok());

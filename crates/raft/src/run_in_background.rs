@@ -7,6 +7,7 @@ use std::thread;
 use tokio::sync::oneshot;
 
 /// The niceness of the thread, between the normal priority (0) and the lowest (19).
+#[cfg(target_os = "linux")]
 const NICENESS: i32 = 10;
 
 /// Runs `work` on a new thread, and returns its result.

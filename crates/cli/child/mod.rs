@@ -230,7 +230,11 @@ mod tests {
         };
         let result = run(script, 50, lost, false).await;
         assert_eq!(result, ended(Exit::LOST));
-        assert_eq!(processes::alive_in(group), Some(0));
+        if cfg!(target_os = "linux") {
+            assert_eq!(processes::alive_in(group), Some(0));
+        } else {
+            assert!(rustix::process::test_kill_process_group(group).is_err());
+        }
     }
 
     #[tokio::test]

@@ -214,8 +214,8 @@ mod tests {
         assert!(parse("12 (a) S 1 12 12").is_alive());
     }
 
+    #[cfg(target_os = "linux")] // Reads /proc.
     #[test]
-    #[cfg(target_os = "linux")]
     fn the_search_and_the_files_find_the_same_descendants() {
         use std::io::Read;
         use std::process::{Command, Stdio};

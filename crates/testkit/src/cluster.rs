@@ -315,11 +315,19 @@ fn addresses(cluster: u32, number: usize) -> io::Result<(String, String)> {
     Ok((format!("{host}:{base}"), format!("{host}:{}", base + 1)))
 }
 
-/// Other systems have only 127.0.0.1, so this chooses free ports.
+/// Other systems have only 127.0.0.1, so each node gets its own block of ten ports. The system must not choose them, because it
+/// could assign a port again while its node is stopped.
 #[cfg(not(target_os = "linux"))]
 fn addresses(_: u32, _: usize) -> io::Result<(String, String)> {
-    let free = || -> io::Result<String> {
-        Ok(std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string())
+    const BLOCKS: u32 = 1_100;
+    static NODES: AtomicU32 = AtomicU32::new(0);
+    // Other test processes probably start at other blocks.
+    let first = std::process::id() % BLOCKS * 101;
+    let next_block = |_| {
+        let port = 8_000 + (first + NODES.fetch_add(1, Ordering::Relaxed)) % BLOCKS * 10;
+        (format!("127.0.0.1:{port}"), format!("127.0.0.1:{}", port + 1))
     };
-    Ok((free()?, free()?))
+    let is_free = |address: &str| std::net::TcpListener::bind(address).is_ok();
+    let found = (0..BLOCKS).map(next_block).find(|(client, peer)| is_free(client) && is_free(peer));
+    found.ok_or_else(|| io::ErrorKind::AddrInUse.into())
 }

@@ -187,7 +187,7 @@ fn sectors_written(data: &Path) -> Option<u64> {
     disk.get(9)?.parse().ok()
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(all(test, target_os = "linux"))] // Reads /proc.
 mod tests {
     use super::*;
 

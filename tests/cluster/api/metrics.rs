@@ -73,13 +73,19 @@ async fn the_process_and_its_log_are_measured() {
     let live = Live::start_with(1, &["--snapshot-count=2"]).await;
     let client = live.client(Duration::from_secs(60));
     let _guard = hold(&client.open_session().await.unwrap(), "orders").await;
+    for series in ["process_max_fds", "palisade_log_size_bytes", "palisade_snapshot_size_bytes"] {
+        eventually(series, async || (value(&live, 0, series).await > 0.0).then_some(())).await;
+    }
+    // The other values come from /proc.
+    if !cfg!(target_os = "linux") {
+        return;
+    }
     assert!(value(&live, 0, "process_resident_memory_bytes").await > 1e6);
     assert!(value(&live, 0, "process_open_fds").await < value(&live, 0, "process_max_fds").await);
     let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs_f64();
     assert!((now - value(&live, 0, "process_start_time_seconds").await).abs() < 600.0);
-    for series in ["process_cpu_seconds_total", "palisade_log_size_bytes", "palisade_snapshot_size_bytes"] {
-        eventually(series, async || (value(&live, 0, series).await > 0.0).then_some(())).await;
-    }
+    let series = "process_cpu_seconds_total";
+    eventually(series, async || (value(&live, 0, series).await > 0.0).then_some(())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

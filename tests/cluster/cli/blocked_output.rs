@@ -1,5 +1,5 @@
 //! `palisade` must keep working while nobody reads its output. Here, that is a full pipe, where each write blocks.
-#![cfg(target_os = "linux")]
+#![cfg(target_os = "linux")] // Finds a blocked system call in /proc.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write;

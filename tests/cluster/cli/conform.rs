@@ -248,14 +248,14 @@ fn unreachable_services_and_bad_arguments_have_exit_codes() {
         command.output().unwrap().status.code()
     };
     // Nothing listens at this address. The exit code is 3 for an unreachable service, and 2 for invalid arguments.
-    assert_eq!(conform("http://127.43.0.1:9", &[]), Some(3));
-    assert_eq!(conform("https://127.43.0.1:9", &[]), Some(2));
-    assert_eq!(conform("http://127.43.0.1:9", &["--read", "/", "--body", "no placeholder"]), Some(2));
-    assert_eq!(conform("grpc://127.43.0.1:9", &["--write", "orders.v1.Orders/Append"]), Some(3));
-    assert_eq!(conform("grpc://127.43.0.1:9", &[]), Some(2), "POST / isn't a gRPC method");
-    assert_eq!(conform("http://127.43.0.1:9", &["--write", "orders.v1.Orders/Append"]), Some(2));
+    assert_eq!(conform("http://127.0.0.1:1", &[]), Some(3));
+    assert_eq!(conform("https://127.0.0.1:1", &[]), Some(2));
+    assert_eq!(conform("http://127.0.0.1:1", &["--read", "/", "--body", "no placeholder"]), Some(2));
+    assert_eq!(conform("grpc://127.0.0.1:1", &["--write", "orders.v1.Orders/Append"]), Some(3));
+    assert_eq!(conform("grpc://127.0.0.1:1", &[]), Some(2), "POST / isn't a gRPC method");
+    assert_eq!(conform("http://127.0.0.1:1", &["--write", "orders.v1.Orders/Append"]), Some(2));
     let grpc_body_with_field_names = ["--write", "orders.v1.Orders/Append", "--body", r#"{"line": "{id}"}"#];
-    assert_eq!(conform("grpc://127.43.0.1:9", &grpc_body_with_field_names), Some(2));
+    assert_eq!(conform("grpc://127.0.0.1:1", &grpc_body_with_field_names), Some(2));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

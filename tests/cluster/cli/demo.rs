@@ -116,7 +116,7 @@ fn a_pause_shorter_than_the_lease_is_an_error() {
 }
 
 /// A busy machine can stall any process. Only worker A is meant to lose its lock.
-#[cfg(target_os = "linux")]
+#[cfg(target_os = "linux")] // Finds the worker in /proc.
 #[tokio::test]
 async fn worker_b_keeps_its_lock_if_it_stalls_for_longer_than_the_ttl() {
     let _turn = Turn::for_nodes(3);
@@ -157,7 +157,7 @@ fn processes_in(folder: &TempDir) -> Vec<(Pid, String)> {
     processes.filter(|(_, line)| line.contains(name)).collect()
 }
 
-#[cfg(target_os = "linux")]
+#[cfg(target_os = "linux")] // Finds the workers in /proc.
 #[test]
 fn killing_the_demo_ends_its_workers() {
     use std::io::{BufRead, BufReader};

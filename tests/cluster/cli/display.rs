@@ -1,4 +1,5 @@
 //! Tests how commands look on a terminal: the keys of `top`, the width of tables, and the state of the terminal afterwards.
+#![cfg(target_os = "linux")] // Needs `Terminal`.
 
 use std::time::Duration;
 

@@ -3,17 +3,12 @@
 //! A drill runs a command twice under a lock. It freezes the first run past its lease, lets the second one take over,
 //! and checks that the late write of the first run is rejected. `$PALISADE_DRILL` is `first` or `second`, depending on the run.
 //! The scripts of these tests freeze themselves with `kill -STOP 0`, which stops their whole process group.
-#![cfg(target_os = "linux")]
 
 use std::path::Path;
 use std::process::{Output, Stdio};
 
 use palisade_testkit::live::{Live, Service, eventually, example, soon};
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use tokio::io::{AsyncBufReadExt, BufReader};
-
-use super::wrapper::count_processes;
 
 const LOCK: &str = "orders/shard-7";
 /// By default, the drill freezes the first run after 1 s. This flag gives the run enough time to freeze itself or to end.
@@ -155,8 +150,14 @@ async fn drills_without_a_late_write_are_inconclusive() {
     assert!(stdout.contains("didn't print"), "{stdout}");
 }
 
+#[cfg(target_os = "linux")] // Counts processes in /proc.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_interrupted_drill_kills_its_command() {
+    use rustix::process::{Pid, Signal, kill_process};
+    use tokio::io::{AsyncBufReadExt, BufReader};
+
+    use super::wrapper::count_processes;
+
     let live = Live::start(1).await;
     let mut drill = live.palisade();
     drill.args(["drill", LOCK, STOP_LATE, "--ttl", "60s", "--", "sh", "-c"]);

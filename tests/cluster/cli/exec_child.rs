@@ -3,9 +3,14 @@
 //! `exec-child` asks the kernel to kill it when its parent dies, and then replaces itself with the user's command. If
 //! `palisade lock` is killed, the user's command therefore dies too, instead of continuing without the lock.
 
-use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::Stdio;
+#[cfg(target_os = "linux")]
+use std::{
+    io::{BufRead, BufReader},
+    process::{Child, Command},
+};
 
+#[cfg(target_os = "linux")]
 use rustix::process::{Pid, test_kill_process};
 
 use super::palisade;
@@ -25,7 +30,7 @@ fn exec_child_becomes_the_command() {
     assert_eq!(exec(test_process, &["/"]), Some(126));
 }
 
-#[cfg(target_os = "linux")]
+#[cfg(target_os = "linux")] // Only Linux has a parent-death signal.
 #[test]
 fn command_does_not_start_without_its_parent() {
     // `--parent` names a process that isn't the parent. For `exec-child`, this looks as if its parent had already died.
@@ -34,6 +39,7 @@ fn command_does_not_start_without_its_parent() {
 }
 
 /// Starts a shell that runs a long command through `exec-child`. Returns the shell and the process ID of the command.
+#[cfg(target_os = "linux")]
 fn shell_with_a_command() -> (Child, Pid) {
     let program = env!("CARGO_BIN_EXE_palisade");
     let script = format!("'{program}' exec-child --parent $$ -- sleep 1000 & echo $!; wait");
@@ -43,7 +49,7 @@ fn shell_with_a_command() -> (Child, Pid) {
     (shell, Pid::from_raw(line.trim().parse().unwrap()).unwrap())
 }
 
-#[cfg(target_os = "linux")]
+#[cfg(target_os = "linux")] // Only Linux has a parent-death signal.
 #[test]
 fn killed_parent_ends_the_command() {
     let (mut shell, command) = shell_with_a_command();

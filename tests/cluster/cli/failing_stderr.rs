@@ -1,5 +1,5 @@
 //! `palisade` must keep working if it can't write to stderr. Here, stderr is `/dev/full`, where each write fails.
-#![cfg(target_os = "linux")]
+#![cfg(target_os = "linux")] // Other systems have no /dev/full.
 
 use std::fs::OpenOptions;
 use std::time::Duration;

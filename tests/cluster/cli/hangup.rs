@@ -1,4 +1,5 @@
 //! Tests SIGHUP, which log rotation hooks send to servers, and which a closing terminal sends to its programs.
+#![cfg(target_os = "linux")] // Needs `Terminal` and `setsid`.
 
 use std::time::Duration;
 

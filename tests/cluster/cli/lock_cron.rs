@@ -49,6 +49,7 @@ async fn command_runs_without_a_temporary_folder() {
     assert_eq!(cron(&live, &script).await, (0, "ran\n".to_owned()));
     let (code, output) = cron(&live, &format!("{full}; lock jobs --checkpoint echo ran")).await;
     assert!(code == 125 && output.contains("set TMPDIR to another directory"), "{output}");
+    // Only Linux has /dev/shm to fall back on.
     if cfg!(target_os = "linux") {
         let script = r#"TMPDIR=/no/such/folder lock jobs -c 'test "$(cat $PALISADE_SEQUENCER_FILE)" = "$PALISADE_SEQUENCER"'"#;
         assert_eq!(cron(&live, script).await, (0, String::new()));

@@ -1,5 +1,5 @@
 //! Tests that no process of a failed command outlives `palisade`, even if it has left the process group.
-#![cfg(target_os = "linux")]
+#![cfg(target_os = "linux")] // Only Linux has the guard process.
 
 use std::os::unix::process::CommandExt;
 

@@ -1,6 +1,6 @@
 //! Tests that the command of `palisade lock` ends if the lock is lost, or if `palisade lock` is killed. The exit code 123
 //! means that the lock was lost.
-#![cfg(target_os = "linux")]
+#![cfg(target_os = "linux")] // Counts processes in /proc, and needs the guard process.
 
 use std::time::Duration;
 

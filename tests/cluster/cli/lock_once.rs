@@ -91,7 +91,7 @@ async fn job_that_exits_with_0_after_a_signal_is_repeated() {
     assert_eq!(runs([start(&live, "monday", PRINT_KEY)]).await, ["nightly:monday"]);
 }
 
-#[cfg(target_os = "linux")]
+#[cfg(target_os = "linux")] // Needs `Terminal`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn job_that_exits_with_0_after_ctrl_c_is_repeated() {
     let live = Live::start(1).await;
@@ -147,7 +147,6 @@ async fn result_of_a_finished_command_arrives_after_an_outage() {
     }
 }
 
-#[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn finished_job_is_recorded_if_its_lock_is_lost_before_the_record() {
     let mut live = Live::start(1).await;

@@ -1,5 +1,6 @@
 //! Tests signals to `palisade lock` and `palisade elect`, while the command runs and while they wait for the lock.
 
+use std::process::Command;
 use std::time::Duration;
 
 use palisade_testkit::live::{Live, eventually, hold, name};
@@ -36,6 +37,21 @@ async fn signals_are_forwarded_to_the_command() {
         wrapper.signal(signal);
         assert_eq!(wrapper.code().await, Some(expected));
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_ignored_sighup_stays_ignored_for_the_command() {
+    let live = Live::start(1).await;
+    let script = "trap 'exit 45' USR1; kill -HUP $$; echo ready; while :; do sleep 0.05; done";
+    // This is what `nohup` does.
+    let mut command = Command::new("sh");
+    command.args(["-c", r#"trap '' HUP; exec "$@""#, "sh", env!("CARGO_BIN_EXE_palisade"), "--context"]);
+    command.arg(live.root_context_file()).args(["lock", "jobs", "--", "sh", "-c", script]);
+    let mut wrapper = Wrapper::from_command(command);
+    assert_eq!(wrapper.line().await.as_deref(), Some("ready"));
+    wrapper.signal(Signal::HUP);
+    wrapper.signal(Signal::USR1);
+    assert_eq!(wrapper.code().await, Some(45));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

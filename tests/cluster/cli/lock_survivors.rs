@@ -3,7 +3,7 @@
 //! they had passed the sequencer to the command.
 //!
 //! The exit code 123 means that the lock was lost.
-#![cfg(target_os = "linux")]
+#![cfg(target_os = "linux")] // Counts processes in /proc, and needs the guard process.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};

@@ -1,5 +1,5 @@
 //! Tests `palisade lock` on a terminal: input, Ctrl-C, Ctrl-Z, and the line that it shows while it waits.
-#![cfg(target_os = "linux")]
+#![cfg(target_os = "linux")] // Needs `Terminal`.
 
 use std::process::Stdio;
 use std::time::Duration;

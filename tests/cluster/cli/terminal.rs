@@ -1,4 +1,5 @@
 //! A helper that runs a program on a pseudo-terminal, as if a person had started it. Tests can type keys and read the output.
+#![cfg(target_os = "linux")] // Needs util-linux's `setsid` and GNU's `env`.
 
 use std::fs::File;
 use std::io::{Read, Write};

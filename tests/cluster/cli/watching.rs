@@ -10,6 +10,7 @@ use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::palisade;
+use super::wrapper::Wrapper;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watch_option_prints_each_json_result_on_one_line() {
@@ -58,7 +59,7 @@ async fn top_shows_the_cluster_its_locks_and_sessions() {
 
 /// The commands must notice at once that stdout was closed, not only when they write again. So most of them have an interval of
 /// 1 h here, and `watch` gets no events. `top --every 1ms` can write again before it notices, which must not cause an error.
-#[cfg(target_os = "linux")]
+#[cfg(target_os = "linux")] // Relies on how epoll reports a closed pipe.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn repeating_commands_end_when_stdout_is_closed() {
     let live = Live::start(1).await;
@@ -100,7 +101,7 @@ fn commands_print_no_error_if_stdout_is_closed() {
 #[tokio::test]
 async fn commands_fail_immediately_if_nothing_listens() {
     // No process listens at this address.
-    let endpoint = "127.43.0.1:9";
+    let endpoint = "127.0.0.1:1";
     for arguments in [&["status"][..], &["locks"], &["why", "jobs"], &["history", "jobs"], &["watch", "jobs"]]
     {
         let mut command = tokio::process::Command::from(palisade());
@@ -108,18 +109,15 @@ async fn commands_fail_immediately_if_nothing_listens() {
         let output = soon("the command ends", command.output()).await.unwrap();
         let message = String::from_utf8_lossy(&output.stderr);
         assert!(
-            message.starts_with("palisade: nothing listens at 127.43.0.1:9. "),
+            message.starts_with("palisade: nothing listens at 127.0.0.1:1. "),
             "{arguments:?}: {message}"
         );
         assert_eq!(output.status.code(), Some(3), "{arguments:?}");
     }
 }
 
-#[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pauses_of_a_holder_appear_in_locks_sessions_and_metrics() {
-    use super::wrapper::Wrapper;
-
     let live = Live::start(1).await;
     let client = live.client(Duration::from_secs(60));
     let mut wrapper =

@@ -2,11 +2,13 @@
 //! command while it holds a lock. That command shares the wrapper's stdout, so a test can read what it prints.
 
 use std::process::{Command, Stdio};
+use std::sync::Once;
 
 use palisade_testkit::live::{Live, soon};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStderr, ChildStdout};
+use tokio::signal::unix::{self, SignalKind};
 
 /// A running `palisade lock` or `palisade elect`. Dropping it kills the process.
 pub(super) struct Wrapper {
@@ -22,11 +24,11 @@ impl Wrapper {
 
     /// Starts `palisade` with the subcommand `wrapper`, which is `"lock"` or `"elect"`, and these arguments.
     pub(super) fn start_as(wrapper: &str, live: &Live, arguments: &[&str]) -> Self {
-        // If the tests run in the background of a shell, they ignore SIGINT and SIGQUIT. `env` resets that for `palisade`.
-        let mut command = Command::new("env");
+        static SIGNALS: Once = Once::new();
+        SIGNALS.call_once(catch_ignored_signals);
+        let mut command = Command::new(env!("CARGO_BIN_EXE_palisade"));
         command.env("PALISADE_CONTEXT", live.root_context_file());
         command.env_remove("PALISADE_SEQUENCER").env_remove("PALISADE_HELD");
-        command.args(["--default-signal=INT,QUIT,HUP,TERM", env!("CARGO_BIN_EXE_palisade")]);
         command
             .args(["--quiet", "--endpoints", &live.cluster.endpoints().join(","), wrapper])
             .args(arguments);
@@ -74,6 +76,19 @@ impl Wrapper {
     /// Sends SIGKILL and waits for the end.
     pub(super) async fn kill(&mut self) {
         soon("the process is killed", self.child.kill()).await.unwrap();
+    }
+}
+
+/// Keeps child processes from inheriting ignored signals. The tests ignore SIGHUP under `nohup`, and SIGINT and SIGQUIT in the
+/// background of a script. With a handler, such a signal still has no effect here, but a child gets the default action.
+fn catch_ignored_signals() {
+    for signal in [Signal::INT, Signal::QUIT, Signal::HUP, Signal::TERM].map(Signal::as_raw) {
+        // A script can't trap a signal that it has inherited as ignored.
+        let script = format!("trap 'exit 1' {signal}; kill -{signal} $$; exit 0");
+        if Command::new("/bin/sh").args(["-c", &script]).status().unwrap().success() {
+            // The handler stays after the drop.
+            drop(unix::signal(SignalKind::from_raw(signal)).unwrap());
+        }
     }
 }
 

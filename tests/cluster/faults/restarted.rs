@@ -1,5 +1,6 @@
 //! Kills a client and starts it again. It gets its lock back immediately, without waiting for its old lease. For
 //! this, the client keeps the key of its session in a state file, and the new process ends that session first.
+#![cfg(target_os = "linux")] // Only Linux has the boot ID that proves the death of a process.
 
 use std::time::Duration;
 

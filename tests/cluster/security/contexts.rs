@@ -144,7 +144,7 @@ async fn insecure_dev_works_without_a_writable_home() {
     dev.stop().await;
 }
 
-#[cfg(target_os = "linux")]
+#[cfg(target_os = "linux")] // Other systems have no /dev/shm.
 #[test]
 fn a_private_cluster_needs_no_folder_tmp() {
     let (_turn, user) = (Turn::for_nodes(3), User::new());
@@ -155,6 +155,7 @@ fn a_private_cluster_needs_no_folder_tmp() {
     assert!(printed.contains("/dev/shm/palisade-dev-"), "{printed}");
 }
 
+#[cfg(target_os = "linux")] // Other systems have no 127.0.0.2.
 #[tokio::test]
 async fn dev_listens_only_where_it_is_asked_to() {
     let (_turn, user) = (Turn::for_nodes(3), User::new());

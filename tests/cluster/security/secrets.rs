@@ -53,12 +53,17 @@ async fn logs_snapshots_and_processes_contain_no_secret() {
         secrets.push(lock_as(&live, &worker, &format!("orders/{number}")).await);
     }
 
-    // The command shows its own environment, and the environments and arguments of its guard and of `palisade lock`.
+    // The command shows its own environment. With /proc, it adds the environments and arguments of its guard and of `palisade lock`.
     let script = "env; for id in $PPID $(cut -d' ' -f4 /proc/$PPID/stat); do cat /proc/$id/environ /proc/$id/cmdline; done";
     let mut lock = live.palisade_as(&live.context_file(&worker));
     let client = lock.args(["lock", "orders/x", "--", "sh", "-c", script]).output().unwrap().stdout;
     assert!(searchable(&client).contains("PALISADE_TOKEN"));
-    assert!(String::from_utf8_lossy(&client).contains("\0lock\0orders/x\0"), "`palisade lock` must be shown");
+    if cfg!(target_os = "linux") {
+        assert!(
+            String::from_utf8_lossy(&client).contains("\0lock\0orders/x\0"),
+            "`palisade lock` must be shown"
+        );
+    }
     let mut sources = vec![("the client".to_owned(), searchable(&client))];
     let read = |path: PathBuf| Some((path.display().to_string(), searchable(&fs::read(path).ok()?)));
     for node in 0..3 {

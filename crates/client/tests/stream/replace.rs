@@ -1,5 +1,6 @@
 //! Tests `Client::replace_session`, with which a restarted process closes the session of its dead predecessor. The process
 //! finds the secret key of that session in a state file, which each process locks while it runs.
+#![cfg(target_os = "linux")] // Only Linux has the boot ID that proves the death of a process.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -32,6 +32,7 @@ mod tests {
     fn only_harmless_errors_of_a_parent_are_ignored() {
         let folder = tempfile::tempdir().unwrap();
         assert_eq!(sync_parent(&folder.path().join("missing")).unwrap_err().kind(), ErrorKind::NotFound);
+        // Linux has a directory that can't be flushed.
         if cfg!(target_os = "linux") {
             assert!(sync(Path::new("/proc")).is_err());
             sync_parent(Path::new("/proc")).unwrap();

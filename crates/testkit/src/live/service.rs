@@ -30,7 +30,7 @@ const RESTART_LOOP: &str = r#"pid=$1; shift; while :; do "$@" & echo $! > "$pid"
 /// its service starts or restarts, and a test would then write to another test's service.
 fn unused_port(host: &str) -> u16 {
     // This is above the nodes' ports, and below those that the system assigns.
-    static NEXT: AtomicU16 = AtomicU16::new(20_000);
+    static NEXT: AtomicU16 = AtomicU16::new(19_000);
     let mut ports = std::iter::repeat_with(|| NEXT.fetch_add(1, Ordering::Relaxed)).take(1_000);
     ports.find(|port| TcpListener::bind((host, *port)).is_ok()).expect("a free port")
 }
@@ -39,9 +39,10 @@ impl Service {
     /// Starts the service. It stores its orders in the file `data`, protected by `lock`. `more` are further flags.
     pub async fn start(live: &Live, lock: &str, data: &Path, more: &[&str]) -> Self {
         // The loopback address is derived from the test's process ID. So no other process takes the port while the service
-        // restarts.
+        // restarts. Other systems than Linux have only 127.0.0.1.
         let [_, _, high, low] = std::process::id().to_be_bytes();
-        let listen = format!("127.42.{high}.{low}");
+        let listen =
+            if cfg!(target_os = "linux") { format!("127.42.{high}.{low}") } else { "127.0.0.1".to_owned() };
         let port = unused_port(&listen);
         let address = format!("{listen}:{port}");
         let pid = data.with_extension("pid");

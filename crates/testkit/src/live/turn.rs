@@ -33,6 +33,8 @@ impl Turn {
     }
 
     fn for_places(places: usize) -> Self {
+        // All tests of a process share its open files, and macOS starts a process with a limit of 256.
+        palisade_host::raise_open_files_max().unwrap();
         let places_max = PLACES_PER_CORE * available_parallelism().map_or(1, NonZero::get);
         let places = places.min(places_max);
         let mut taken = TAKEN_PLACES.lock();

@@ -79,6 +79,15 @@ mod tests {
     }
 
     #[test]
+    fn entries_100_ms_apart_do_not_share_a_sample() {
+        let mut times = AppliedTimes::default();
+        for (index, millis) in [(1, 0), (2, 0), (3, 100)] {
+            times.record(LogIndex(index), at(millis));
+        }
+        assert_eq!(times.applied_by(LogIndex(2), at(100)), at(0));
+    }
+
+    #[test]
     fn the_oldest_samples_are_dropped() {
         let mut times = AppliedTimes::default();
         for index in 1..=SAMPLES_MAX as u64 + 10 {

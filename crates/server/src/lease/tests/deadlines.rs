@@ -71,7 +71,10 @@ impl Leader {
 
     /// Receives a report. It is pending until `commit_report`.
     fn receive_report(&mut self, holder: &Holder) -> PendingActivity {
-        self.clock.begin_report(holder.id, self.now).expect("the session is not expiring")
+        let report = ReportProgress { acquisition: holder.id, token: holder.token, number: 0 };
+        let activity =
+            self.clock.begin_request(holder.id.session, &Command::ReportProgress(report), self.now);
+        activity.expect("the session is not expiring")
     }
 
     /// Commits a report. Another report with the same `number` counts as a copy of it, unless the number is 0.
@@ -300,4 +303,42 @@ fn a_pending_command_is_repeated_after_failure_or_timeout() {
     assert_eq!(leader.overdue(), first);
     leader.advance(Duration::from_secs(5));
     assert_eq!(leader.overdue(), first);
+}
+
+#[test]
+fn a_failure_in_an_earlier_epoch_repeats_no_command() {
+    let mut leader = Leader::ready();
+    leader.new_holder(options(None, Some(5)));
+    leader.advance(with_drift(5));
+    let old = Command::EndOverdue(leader.overdue().remove(0));
+    leader.lead(2);
+    leader.advance(with_drift(5));
+    assert_eq!(leader.overdue().len(), 1);
+    leader.clock.failed(leader.now, &old);
+    leader.advance(SECOND);
+    assert_eq!(leader.overdue(), []);
+}
+
+#[test]
+fn a_report_of_unknown_outcome_starts_hold_max_when_applied() {
+    let mut leader = Leader::ready();
+    let holder = leader.new_holder(options(Some(20), None));
+    let activity = leader.receive_report(&holder);
+    leader.clock.end_request(activity, None);
+    leader.advance(SECOND);
+    leader.apply(Command::ReportProgress(ReportProgress {
+        acquisition: holder.id,
+        token: holder.token,
+        number: 0,
+    }));
+    leader.assert_overdue_at(leader.now + with_drift(20), MissedDeadline::HoldMax);
+}
+
+#[test]
+fn a_failed_report_leaves_the_timer_at_the_deadline() {
+    let mut leader = Leader::ready();
+    let holder = leader.new_holder(options(None, Some(5)));
+    let activity = leader.receive_report(&holder);
+    leader.clock.end_request(activity, None);
+    assert_eq!(leader.clock.timers.next(), Some(leader.now + with_drift(5)));
 }

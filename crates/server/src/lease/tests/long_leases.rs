@@ -158,3 +158,18 @@ fn a_new_leader_restarts_short_leases() {
     leader.lead(2);
     assert_eq!(leader.lease_left(session), LEASE);
 }
+
+#[test]
+fn a_new_leader_subtracts_no_ticks_from_a_60_s_lease() {
+    let mut leader = Leader::ready();
+    let session = leader.open_with(MINUTE);
+    // These keepalives aren't in the log, so the session looks silent for all three ticks.
+    for _ in 0..6 {
+        leader.advance(TICK / 2);
+        assert!(leader.renew(session, leader.now));
+        assert_eq!(leader.due(), []);
+    }
+    assert_eq!(leader.table.ticks_since(session), 3);
+    leader.lead(2);
+    assert_eq!(leader.lease_left(session), with_drift(MINUTE));
+}

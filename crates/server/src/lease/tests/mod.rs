@@ -23,6 +23,7 @@ use super::LeaseClock;
 mod deadlines;
 mod leading;
 mod long_leases;
+mod proposal_results;
 mod sessions;
 mod unnotified;
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use palisade_core::command::{Command, ExpireSessions, Expiry};
 use palisade_core::ids::Millis;
+use palisade_core::lease::renew_after;
 
 use super::{LEASE, Leader, MILLISECOND, TTL, cancel, expired, open};
 
@@ -229,4 +230,36 @@ fn an_expiry_has_the_time_since_the_last_renewal() {
     let [Command::ExpireSessions(expire)] = &leader.due()[..] else { panic!("one command") };
     let silence = |session| expire.sessions.iter().find(|expiry| expiry.session == session).unwrap().silence;
     assert_eq!([renewed, silent].map(silence), [Some(Millis(30_000)), None]);
+}
+
+#[test]
+fn a_request_that_ends_late_does_not_repeat_the_expiry() {
+    let mut leader = Leader::ready();
+    let session = leader.open();
+    let slow = leader.clock.begin_activity(session, leader.now).expect("the session is not expiring");
+    leader.advance(LEASE);
+    assert_eq!(expired(&leader.due()), [session]);
+    leader.clock.end_request(slow, None);
+    assert_eq!(leader.due(), []);
+}
+
+#[test]
+fn a_postponed_timer_stays_while_a_request_is_pending() {
+    let mut leader = Leader::ready();
+    let session = leader.open();
+    leader.advance(LEASE);
+    let [first, _second] = [(); 2].map(|()| leader.clock.begin_activity(session, leader.now).unwrap());
+    assert_eq!(leader.due(), []);
+    leader.clock.end_activity(first);
+    assert_eq!(leader.clock.timers.next(), Some(leader.now + Duration::from_secs(10)));
+}
+
+#[test]
+fn only_a_late_keepalive_of_a_short_lease_has_a_lateness() {
+    let mut leader = Leader::ready();
+    let (short, long) = (leader.open(), leader.open_with(Duration::from_secs(3_600)));
+    let scheduled = leader.now + renew_after(LEASE);
+    assert_eq!(leader.clock.lateness(short, scheduled - MILLISECOND), None);
+    assert_eq!(leader.clock.lateness(short, scheduled + LEASE / 4), Some(0.25));
+    assert_eq!(leader.clock.lateness(long, scheduled + LEASE / 4), None);
 }

@@ -155,3 +155,23 @@ impl JobDetails {
         self.successes.push(run.is_success());
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: u64 = 3_600_000_000;
+
+    /// Returns an hourly schedule with 10 minutes of grace time.
+    fn hourly(hour: u64) -> Schedule {
+        let (tick, due) = (WallTime(hour * HOUR), WallTime((hour + 1) * HOUR));
+        Schedule { expression: "@hourly".into(), zone: "UTC".into(), tick, due, grace: Millis(600_000) }
+    }
+
+    #[test]
+    fn an_early_start_counts_from_one_grace_time_before_due() {
+        let (old, first) = (hourly(1), 2 * HOUR - HOUR / 6);
+        let counts = |now| hourly(9_000).without_clock_error(Some(&old), WallTime(now)).is_some();
+        assert_eq!([first - 1, first].map(counts), [false, true]);
+    }
+}

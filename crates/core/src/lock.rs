@@ -177,3 +177,14 @@ impl SlotState {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_slot_beyond_the_capacity_is_free() {
+        let lock = Lock::new(2);
+        assert_eq!([1, 2].map(|from| lock.free_slot(Slot(from))), [Some(Slot(1)), None]);
+    }
+}

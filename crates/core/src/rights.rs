@@ -209,6 +209,16 @@ mod tests {
     }
 
     #[test]
+    fn a_verb_without_a_pattern_is_named_in_the_error() {
+        assert_eq!("acquire".parse::<Right>(), Err(RightError::MissingPattern(Verb::Acquire)));
+    }
+
+    #[test]
+    fn only_the_admin_right_makes_an_admin() {
+        assert_eq!(["admin", "break *"].map(|right| rights(right).is_admin()), [true, false]);
+    }
+
+    #[test]
     fn patterns_match_whole_names_or_whole_prefixes() {
         let locks = ["orders/7", "orders/a/b", "orders", "ordersx/7"];
         let matches = |right| locks.map(|lock| rights(right).may_observe(lock));

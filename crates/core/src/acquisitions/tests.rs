@@ -127,3 +127,17 @@ fn acquisitions_are_sorted_by_request_number() {
 fn plain_hold_takes_at_most_64_bytes() {
     assert!(size_of::<CompactHold>() <= 64, "{}", size_of::<CompactHold>());
 }
+
+#[test]
+fn only_waiters_granted_after_an_entry_are_listed() {
+    // All four are granted in entry 7. Requests 1 and 2 have waited, and requests 2 and 4 are stored in full.
+    let all: Acquisitions = [(1, 6, 0), (2, 6, 1), (3, 7, 0), (4, 7, 1)]
+        .into_iter()
+        .map(|(number, arrived, metadata_revision)| {
+            let hold = Acquisition { arrived: LogIndex(arrived), metadata_revision, ..plain_hold() };
+            (RequestNumber(number), hold)
+        })
+        .collect();
+    let listed = |after| all.granted_later(LogIndex(after)).map(|number| number.0).collect::<Vec<_>>();
+    assert_eq!([6, 7, 8].map(listed), [vec![1, 2], vec![], vec![]]);
+}

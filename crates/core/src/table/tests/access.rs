@@ -5,14 +5,15 @@
 
 use crate::access::Caller;
 use crate::command::{
-    AccessChange, BreakLock, ChangeAccess, ClusterVersion, Command, ConfirmFloor, EndSession, NewCredential,
-    NewLimits, OpenSession, SetCapacity, SetDelayRule, SetLimits, SetVersion,
+    AccessChange, BreakLock, ChangeAccess, CloseSession, ClusterVersion, Command, ConfirmFloor, EndSession,
+    NewCredential, NewLimits, OpenSession, Release, SetCapacity, SetCheckpoint, SetDelayRule, SetLimits,
+    SetVersion,
 };
 use crate::ids::{KeyId, LockPrefix, Millis, Principal, SessionId, Slot};
 use crate::limits::Limits;
-use crate::reply::{BadArgument, Refusal, Reply};
+use crate::reply::{BadArgument, EndReason, Refusal, Reply};
 use crate::rights::Right;
-use crate::table::tests::test_table::{TestTable, lock, refusal, request, resource, token};
+use crate::table::tests::test_table::{TestTable, id, lock, payload, refusal, request, resource, token};
 
 pub(super) fn rights(right_texts: &[&str]) -> Vec<Right> {
     right_texts.iter().map(|text| text.parse().unwrap()).collect()
@@ -215,4 +216,43 @@ fn a_deadlock_hides_locks_that_the_caller_may_not_see() {
     }
     let text = format!("{:?}", test.send(&worker, Command::Acquire(request(w, 2, "m").task("t"))));
     assert!(text.contains("(hidden)") && !text.contains("secret"), "{text}");
+}
+
+#[test]
+fn an_ended_session_is_reported_before_a_missing_right() {
+    let mut test = TestTable::new();
+    let worker = test.add_principal("w", &["acquire l"]);
+    let w = test.open_as(&worker).unwrap();
+    test.close(w);
+    let ended = Refusal::SessionEnded { ended: EndReason::Closed, superseded: None };
+    assert_eq!(refusal(test.send(&worker, Command::Acquire(request(w, 1, "secret")))), ended);
+}
+
+#[test]
+fn a_principal_can_close_its_session_twice() {
+    let mut test = TestTable::new();
+    let worker = test.add_principal("w", &["acquire l"]);
+    let session = test.open_as(&worker).unwrap();
+    for _ in 0..2 {
+        let close = Command::CloseSession(CloseSession { session, if_unused: false });
+        assert_eq!(test.send(&worker, close), Reply::SessionClosed);
+    }
+}
+
+#[test]
+fn a_refusal_names_only_holders_of_observable_locks() {
+    let mut test = TestTable::new();
+    let worker = test.add_principal("w", &["acquire l"]);
+    let (a, w) = (test.open("a"), test.open_as(&worker).unwrap());
+    let token = token(&test.acquire(request(a, 1, "l").and(request(a, 1, "secret"))));
+    for (name, expected) in [("l", Some(id(a, 1))), ("secret", None)] {
+        let (acquisition, lock, slot) = (id(w, 1), lock(name), Slot(0));
+        let release = Release { acquisition, part: Some((lock.clone(), Some(slot))), token };
+        let save = SetCheckpoint { acquisition, lock, slot, token, revision: 0, checkpoint: payload("x") };
+        for command in [Command::Release(release), Command::SetCheckpoint(save)] {
+            let refused = refusal(test.send(&worker, command));
+            let Refusal::NotHeld { superseded } = &refused else { panic!("{refused:?}") };
+            assert_eq!(superseded.as_ref().map(|holder| holder.acquisition), expected, "{name}");
+        }
+    }
 }

@@ -131,3 +131,20 @@ fn ended_session_keeps_a_limited_number_of_tokens() {
     assert_eq!(test.check(a, 1, "l1", held[0]), ended_as(EndReason::Closed, None, false));
     assert_eq!(test.check(a, 20, "l20", held[19]), ended_as(EndReason::Forgotten, None, false));
 }
+
+#[test]
+fn unknown_session_with_the_newest_token_has_ended() {
+    let mut test = TestTable::new();
+    let a = test.open("a");
+    let newest = test.hold(a, 1, "l");
+    assert_eq!(test.check(SessionId(99), 1, "l", newest), ended_as(EndReason::Forgotten, None, false));
+}
+
+#[test]
+fn missing_first_incomplete_request_was_never_granted() {
+    let mut test = TestTable::new();
+    let a = test.open("a");
+    let held = test.hold(a, 1, "l");
+    test.acquire(request(a, 3, "m").first_incomplete(2));
+    assert_eq!(test.check(a, 2, "l", held), CheckResult::NeverGranted);
+}

@@ -126,6 +126,17 @@ fn requests_below_first_incomplete_are_too_old() {
 }
 
 #[test]
+fn result_of_the_first_incomplete_request_is_kept() {
+    let mut test = TestTable::new();
+    let a = test.open("a");
+    let held = test.hold(a, 1, "l");
+    test.release(a, 1, "l", held);
+    test.acquire(request(a, 2, "m").first_incomplete(1));
+    let ended = Refusal::AlreadyEnded { ended: EndReason::Released, superseded: None };
+    assert_eq!(refusal(test.acquire(request(a, 1, "l"))), ended);
+}
+
+#[test]
 fn first_incomplete_never_decreases() {
     let mut test = TestTable::new();
     let a = test.open("a");

@@ -91,6 +91,18 @@ fn checkpoints_count_until_another_holder_replaces_them() {
     assert_eq!(save(&mut test, second, 2, "n"), Reply::Written { revision: 1 });
 }
 
+#[test]
+fn a_checkpoint_above_a_lowered_limit_can_be_replaced() {
+    let mut test = TestTable::new();
+    let worker = test.add_principal("w", &["acquire *"]);
+    let w = test.open_as(&worker).unwrap();
+    save(&mut test, w, 1, "l");
+    test.cancel(w, 1);
+    // The principal's half is now 3,000 bytes, but a checkpoint of the same size needs no more space.
+    test.change_limits(|limits| limits.checkpoint_bytes_max = 6_000);
+    assert_eq!(save(&mut test, w, 2, "l"), Reply::Written { revision: 1 });
+}
+
 /// While `a` keeps a shared lock, five other shared holders expire. Each has named 16 resources in `fenced_by`. All of these
 /// must confirm before the later lock-delay can end early, so the table keeps their names, which count as bytes of `w`.
 /// The fifth holder exceeds the limit of 64 resources. Then the list is dropped, and the delay can't end early.

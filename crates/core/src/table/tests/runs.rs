@@ -143,6 +143,13 @@ fn a_job_keeps_its_results_until_its_record_is_gone() {
     assert_eq!(test.table.jobs().count(), 0);
 }
 
+#[test]
+fn a_skipped_start_is_not_the_last_run_in_version_4() {
+    let mut test = TestTable::new().in_version(4);
+    assert_eq!([once(&mut test, "a"), once(&mut test, "a")], [true, false]);
+    assert_eq!(test.table.job(&lock("job")).last_run.map(|run| run.outcome), Some(Outcome::Done));
+}
+
 pub(super) const HOUR: u64 = 3_600_000_000;
 
 /// Starts an hourly job for this hour.

@@ -28,7 +28,6 @@ impl LockTable {
     /// A granted waiter leaves all its queues, so these get new heads, which are checked as well. Afterwards
     /// no queue head is left that could be granted.
     pub(super) fn grant_waiters(&mut self, ctx: &mut ApplyContext) {
-        let mut checked_locks = Vec::new();
         // The first waiters of the queues that may have changed, by the entry in which they arrived.
         let mut heads: BTreeMap<LogIndex, AcquisitionId> = BTreeMap::new();
         loop {
@@ -39,10 +38,7 @@ impl LockTable {
                     Some(lock) if lock.is_idle() => {
                         self.locks.remove(&name);
                     }
-                    Some(lock) => {
-                        heads.extend(lock.queue.head());
-                        checked_locks.push(name);
-                    }
+                    Some(lock) => heads.extend(lock.queue.head()),
                     None => {}
                 }
             }
@@ -65,7 +61,6 @@ impl LockTable {
             }
         }
         self.push_contended_events(ctx);
-        self.remove_idle_locks(checked_locks);
     }
 
     /// Returns whether a waiting acquisition is at the head of all its queues and all its locks have enough
@@ -195,14 +190,6 @@ impl LockTable {
                 .unwrap_or_default(),
             checkpoint_token: memory.checkpoint.as_ref().map(|checkpoint| checkpoint.token),
         }))
-    }
-
-    fn remove_idle_locks(&mut self, names: Vec<LockName>) {
-        for name in names {
-            if self.locks.get(&name).is_some_and(Lock::is_idle) {
-                self.locks.remove(&name);
-            }
-        }
     }
 }
 

@@ -7,6 +7,7 @@
 use crate::command::{BreakLock, Command, ConfirmFloor};
 use crate::event::{Event, LockEvent};
 use crate::ids::{LogIndex, Millis, Principal, Slot};
+use crate::limits::TOKEN_MAX;
 use crate::reply::{BadArgument, Refusal, Reply};
 use crate::table::tests::test_table::{TestTable, id, lock, refusal, request, resource};
 use crate::token::{Token, TokenBase};
@@ -94,6 +95,14 @@ fn confirmation_of_a_lower_floor_is_refused() {
     }
     assert_eq!(test.table.counts().delayed, 1);
     confirm(&mut test, "l", "db", base + began);
+    assert_eq!(test.table.counts().delayed, 0);
+}
+
+#[test]
+fn confirmation_of_the_highest_token_ends_the_delay() {
+    let mut test = TestTable::new();
+    start_delay(&mut test, &["db"]);
+    assert_eq!(confirm(&mut test, "l", "db", TOKEN_MAX), Reply::Done);
     assert_eq!(test.table.counts().delayed, 0);
 }
 

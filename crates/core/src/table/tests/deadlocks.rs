@@ -170,6 +170,20 @@ fn multi_lock_request_waits_for_each_lock() {
 }
 
 #[test]
+fn grant_that_leaves_no_waiters_starts_no_search() {
+    let mut test = TestTable::new();
+    let (a, b) = (test.open("a"), test.open("b"));
+    let held = test.hold(a, 1, "l");
+    test.acquire(request(a, 2, "m").task("x"));
+    assert_queued(test.acquire(request(b, 1, "l").task("y")));
+    assert_queued(test.acquire(request(b, 2, "m").task("y")));
+    // With this limit, a search from y would be aborted.
+    test.set_search_limit(1);
+    test.release(a, 1, "l", held);
+    assert_eq!((test.granted(), search_aborted(&test)), (vec![(b, 1)], false));
+}
+
+#[test]
 fn aborted_search_lets_the_request_wait() {
     let mut test = TestTable::new();
     let (a, b, c) = (test.open("a"), test.open("b"), test.open("c"));

@@ -131,3 +131,29 @@ fn release_after_a_cancel_returns_cancelled() {
         "the request never arrived"
     );
 }
+
+#[test]
+fn only_releases_below_first_incomplete_are_forgotten() {
+    let mut test = TestTable::new();
+    let a = test.open("a");
+    let held = test.hold(a, 1, "l");
+    test.release(a, 1, "l", held);
+    test.acquire(request(a, 3, "m").first_incomplete(2));
+    assert_eq!(test.release(a, 1, "l", held), Reply::Released(EndReason::Forgotten));
+    assert_eq!(refusal(test.release(a, 2, "l", held)), Refusal::NotHeld { superseded: None });
+}
+
+#[test]
+fn stale_release_of_a_whole_lock_names_only_newer_holders() {
+    let mut test = TestTable::new();
+    let (a, b) = (test.open("a"), test.open("b"));
+    let old = test.hold(a, 1, "l");
+    test.close(a);
+    let new = test.hold(b, 1, "l");
+    let names_holder = |token| {
+        let release = Release { acquisition: id(a, 1), part: Some((lock("l"), None)), token };
+        matches!(test.table.late_release(&release), Refusal::SessionEnded { superseded: Some(_), .. })
+    };
+    let newer = Token::new(new.get() + 1).unwrap();
+    assert_eq!([old, new, newer].map(names_holder), [true, false, false]);
+}

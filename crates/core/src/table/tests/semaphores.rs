@@ -187,3 +187,17 @@ fn releasing_a_lock_releases_all_its_slots() {
         "a repeated request has the same reply"
     );
 }
+
+#[test]
+fn releasing_a_partly_released_lock_frees_its_other_slots() {
+    let mut test = TestTable::new();
+    let a = test.open("a");
+    let held = token(&test.acquire(request(a, 1, "l").semaphore(3, 3)));
+    release(&mut test, a, 1, 1, held);
+    test.apply(Command::Release(Release {
+        acquisition: id(a, 1),
+        part: Some((lock("l"), None)),
+        token: held,
+    }));
+    assert_eq!(taken(&test), []);
+}

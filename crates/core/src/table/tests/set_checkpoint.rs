@@ -203,3 +203,12 @@ fn at_a_limit_the_new_checkpoint_is_refused() {
     save(&mut test, 1, "");
     assert_eq!(save(&mut test, 2, "1"), Reply::Written { revision: 1 });
 }
+
+#[test]
+fn first_holder_does_not_inherit_its_own_checkpoint() {
+    let mut test = TestTable::new();
+    let a = test.open("a");
+    let held = test.hold(a, 1, "l");
+    assert_eq!(save_checkpoint(&mut test, a, "l", held, "mine"), Reply::Written { revision: 1 });
+    assert_eq!(test.table.grant(id(a, 1)).unwrap().parts[0].inherited, None);
+}

@@ -38,9 +38,9 @@ class Checkout:
     def git(self, *arguments):
         return subprocess.check_output([*GIT, *arguments], cwd=self.folder, env=self.environment, text=True).strip()
 
-    def start(self, *arguments, **variables):
+    def start(self, *arguments, script="run", **variables):
         (self.notes / "ran").write_text("")
-        command = [self.folder / ".ci/run", *arguments]
+        command = [self.folder / ".ci" / script, *arguments]
         return subprocess.Popen(command, env=self.environment | variables, stdout=subprocess.PIPE, text=True)
 
     def run(self, *arguments, code=0, **variables):

@@ -187,9 +187,8 @@ fn the_cache_is_limited_and_keeps_used_sequencers() {
         assert!(verifier.verify(&text(number), &keys).is_ok());
         assert!(verifier.recall(&text(1), &keys).is_some(), "{number}");
     }
-    // The cache forgets half of its entries at a time.
-    let known = (1..=20).filter(|number| verifier.recall(&text(*number), &keys).is_some()).count();
-    assert!((2..=4).contains(&known), "{known}");
+    let known = Vec::from_iter((1..=20).filter(|number| verifier.recall(&text(*number), &keys).is_some()));
+    assert_eq!(known, [1, 18, 19, 20]);
 }
 
 #[test]

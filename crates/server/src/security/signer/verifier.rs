@@ -3,9 +3,11 @@
 //! A cached result counts only while its key is still in the `KeySet`. This module checks only signatures. The lock table
 //! decides whether the hold is still current.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
+use std::hash::RandomState;
 
 use ed25519_dalek::{Signature, VerifyingKey};
+use hashlink::LinkedHashMap;
 use palisade_core::ids::{ClusterId, KeyId};
 use palisade_core::sequencer::{ALGORITHM, SEQUENCER_TYPE, Sequencer};
 use palisade_core::sequencer_text;
@@ -13,8 +15,8 @@ use parking_lot::Mutex;
 
 use super::Signer;
 
-/// Limits the sequencer text in each half of the cache. Long lock and client names make a sequencer up to four times larger.
-const HALF_BYTES_MAX: usize = 16 << 20;
+/// Limits the sequencer text in the cache. Long lock and client names make a sequencer up to four times larger.
+const TEXT_BYTES_MAX: usize = 32 << 20;
 
 /// The public keys that can verify sequencers. It is empty if the node has no cluster key.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -123,38 +125,29 @@ pub(crate) struct Verified {
 
 pub(crate) struct SequencerVerifier {
     cache: Mutex<Cache>,
-    /// Maximum size of each half of the cache.
-    half_max: usize,
 }
 
 /// Verified sequencers with the public key that signed them, keyed by their text. A cryptographic digest would save
 /// memory, but computing it would be the most expensive step of a check.
 ///
-/// When the newer half is full, it replaces the older one. A sequencer that is used moves to the newer half.
+/// A full cache drops one sequencer for each new one, so that it reuses the same memory.
 #[derive(Default)]
 struct Cache {
-    newer: HashMap<Box<str>, (Verified, [u8; 32])>,
-    older: HashMap<Box<str>, (Verified, [u8; 32])>,
-    newer_bytes: usize,
+    /// The least recently used sequencer comes first.
+    entries: LinkedHashMap<Box<str>, (Verified, [u8; 32]), RandomState>,
+    entries_max: usize,
+    text_bytes: usize,
 }
 
 impl SequencerVerifier {
     /// `max` is the maximum number of cached sequencers.
     pub(crate) fn new(max: usize) -> Self {
-        Self { cache: Mutex::default(), half_max: (max / 2).max(1) }
+        Self { cache: Mutex::new(Cache { entries_max: max, ..Cache::default() }) }
     }
 
     /// Returns a cached sequencer if its key is still valid. This is much cheaper than [`Self::verify`].
     pub(crate) fn recall(&self, text: &str, keys: &KeySet) -> Option<Verified> {
-        let mut cache = self.cache.lock();
-        let (verified, public) = match cache.newer.get(text) {
-            Some(found) => found.clone(),
-            None => {
-                let (text, found) = cache.older.remove_entry(text)?;
-                cache.insert(text, found.clone(), self.half_max);
-                found
-            }
-        };
+        let (verified, public) = self.cache.lock().entries.to_back(text)?.clone();
         let is_valid = keys.public(&verified.key) == Some(public)
             && keys.cluster == Some(verified.sequencer.cluster)
             && !keys.is_too_old_for(&verified.key, &verified.sequencer);
@@ -168,19 +161,21 @@ impl SequencerVerifier {
             return Ok(verified);
         }
         let (verified, public) = verify(text, keys)?;
-        self.cache.lock().insert(text.into(), (verified.clone(), public), self.half_max);
+        self.cache.lock().insert(text, (verified.clone(), public));
         Ok(verified)
     }
 }
 
 impl Cache {
-    fn insert(&mut self, text: Box<str>, found: (Verified, [u8; 32]), half_max: usize) {
-        if self.newer.len() >= half_max || self.newer_bytes >= HALF_BYTES_MAX {
-            self.older = std::mem::take(&mut self.newer);
-            self.newer_bytes = 0;
+    fn insert(&mut self, text: &str, found: (Verified, [u8; 32])) {
+        if self.entries.insert(text.into(), found).is_none() {
+            self.text_bytes += text.len();
         }
-        self.newer_bytes += text.len();
-        self.newer.insert(text, found);
+        while (self.entries.len() > self.entries_max || self.text_bytes > TEXT_BYTES_MAX)
+            && let Some((oldest, _)) = self.entries.pop_front()
+        {
+            self.text_bytes -= oldest.len();
+        }
     }
 }
 
@@ -207,4 +202,22 @@ fn verify(text: &str, keys: &KeySet) -> Result<(Verified, [u8; 32]), SequencerEr
         return Err(unknown());
     }
     Ok((Verified { sequencer, key }, public))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::held_sequencer;
+    use super::*;
+
+    #[test]
+    fn long_sequencers_fill_the_cache_earlier() {
+        let key = KeyId::new("key").expect("the ID is valid");
+        let found = (Verified { sequencer: held_sequencer(), key }, [0; 32]);
+        let mut cache = Cache { entries_max: 100, ..Cache::default() };
+        // Two threads can verify and insert the same sequencer.
+        for letter in ["a", "b", "b", "c", "d", "e"] {
+            cache.insert(&letter.repeat(TEXT_BYTES_MAX / 4), found.clone());
+        }
+        assert_eq!(String::from_iter(cache.entries.keys().map(|text| &text[..1])), "bcde");
+    }
 }

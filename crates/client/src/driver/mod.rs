@@ -267,6 +267,8 @@ impl Driver {
     /// Handles a batch of commands. An empty batch means that all handles of the client were dropped. Then the task
     /// ends once all sessions are closed, or after the request timeout.
     fn handle_commands(&mut self, batch: &mut Vec<TimedCommand>) {
+        // A caller can drop a guard and request its lock again after `select!` has polled the drops. The release must come first.
+        self.clean_up_dropped();
         if batch.is_empty() {
             self.end_by(Instant::now() + self.settings.request_timeout);
         }

@@ -13,20 +13,18 @@ use super::{EndedHold, Gap, HistorySizes};
 pub(crate) struct Lasting {
     pub(super) lost: Arc<OlderHolds>,
     pub(super) others: Arc<OlderHolds>,
-    pub(super) successors: Arc<Successors>,
+    pub(super) successors: Successors,
 }
 
 impl Lasting {
     /// `gaps` says which lost holds, and which others, were forgotten before.
     pub(super) fn new(gaps: [Gap; 2], successors: Successors) -> Self {
         let [lost, others] = gaps.map(|gap| Arc::new(OlderHolds::after(gap)));
-        Self { lost, others, successors: Arc::new(successors) }
+        Self { lost, others, successors }
     }
 
     pub(super) fn note_end(&mut self, hold: &EndedHold) {
-        if self.successors.is_changed_by(hold) {
-            Arc::make_mut(&mut self.successors).note_end(hold);
-        }
+        self.successors.note_end(hold);
     }
 
     /// Takes a hold that is no longer among the latest ones.
@@ -34,7 +32,7 @@ impl Lasting {
         if !hold.ended.starts_lock_delay() {
             Arc::make_mut(&mut self.others).add(hold, sizes.others_max);
         } else if let Some(forgotten) = Arc::make_mut(&mut self.lost).add(hold, sizes.expired_max) {
-            Arc::make_mut(&mut self.successors).forget(&forgotten);
+            self.successors.forget(&forgotten);
         }
     }
 
@@ -42,7 +40,7 @@ impl Lasting {
         while self.lost.exceeds(sizes.expired_max)
             && let Some(forgotten) = Arc::make_mut(&mut self.lost).forget_one()
         {
-            Arc::make_mut(&mut self.successors).forget(&forgotten);
+            self.successors.forget(&forgotten);
         }
         while self.others.exceeds(sizes.others_max) && Arc::make_mut(&mut self.others).forget_one().is_some()
         {

@@ -48,7 +48,7 @@ fn ends(test: &TestTable, name: &str) -> Vec<(EndReason, u64)> {
 }
 
 #[test]
-fn ended_hold_is_remembered_with_all_details() {
+pub(super) fn ended_hold_is_remembered_with_all_details() {
     let mut test = TestTable::new();
     let a = test.open("billing-3");
     let token = test.hold(a, 1, "l");
@@ -202,7 +202,7 @@ fn upgrade_keeps_the_next_holders_that_are_still_known() {
     assert_eq!(next_holders(&test), ["Forgotten", "second"]);
 }
 
-fn ended_hold(end: u64, ended: EndReason) -> EndedHold {
+pub(super) fn ended_hold(end: u64, ended: EndReason) -> EndedHold {
     EndedHold {
         number: 0,
         lock: lock("l"),

@@ -392,3 +392,6 @@ async fn reserve(
         None => std::future::pending().await,
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -261,7 +261,6 @@ fn unpack(mut bytes: Vec<u8>) -> Result<Bytes, DecodeError> {
     const ITEM: &str = "a snapshot file";
     let damaged = |why: &str| DecodeError::damaged(ITEM, why);
     let body = bytes.strip_prefix(MAGIC).ok_or_else(|| damaged("it is not a snapshot"))?;
-    strip_version(body, ITEM)?;
     if bytes.len() < HEAD {
         return Err(damaged("it ends in its header"));
     }
@@ -269,6 +268,7 @@ fn unpack(mut bytes: Vec<u8>) -> Result<Bytes, DecodeError> {
     if crc32fast::hash(head).to_le_bytes() != checksum {
         return Err(damaged("the checksum of its header does not match"));
     }
+    strip_version(body, ITEM)?;
     // The length follows the 8 bytes of `MAGIC` and the version byte. It is little-endian.
     let len = head[9..].iter().rev().fold(0, |len, byte| len << 8 | u64::from(*byte));
     let len = usize::try_from(len).map_err(|_| damaged("it is too large for this machine"))?;
@@ -342,11 +342,11 @@ mod tests {
         save(&store, 9, 150_000);
         let path = store.file_path(9);
         let whole = fs::read(&path).expect("the snapshot is readable");
-        // Flip a bit in the magic, the length, the header's checksum, the first block, the second block, and the last
-        // checksum.
-        for at in [0, 9, 20, 30, 70_000, whole.len() - 1] {
+        // Flip a bit in the magic, the version, the length, the header's checksum, the first block, the second block,
+        // and the last checksum.
+        for at in [0, 8, 9, 20, 30, 70_000, whole.len() - 1] {
             let mut bytes = whole.clone();
-            bytes[at] ^= 1;
+            bytes[at] ^= 0x10;
             fs::write(&path, bytes).expect("the file is written");
             let error = store.newest().expect_err("the snapshot is damaged").to_string();
             assert!(error.contains("snap-00000000000000000009 is damaged"), "byte {at}: {error}");
@@ -359,5 +359,12 @@ mod tests {
         }
         fs::write(&path, whole).expect("the file is written");
         assert_eq!(store.newest().expect("the snapshot is readable"), Some(snapshot(150_000)));
+    }
+
+    #[test]
+    fn an_intact_header_with_a_newer_version_is_not_damage() {
+        let mut head = [MAGIC.as_slice(), &[crate::codec::VERSION + 1], &[0; 8]].concat();
+        head.extend(crc32fast::hash(&head).to_le_bytes());
+        assert!(matches!(unpack(head), Err(DecodeError::Newer { .. })));
     }
 }

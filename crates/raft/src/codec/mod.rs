@@ -4,6 +4,9 @@
 //! a checksum. Single values, such as a command, are encoded with bincode. A command is encoded only once: log entries
 //! and messages copy its encoded bytes, and add their own header.
 //!
+//! A damaged version byte mustn't look like a newer release, so a file's header counts as newer only if its checksum matches. A
+//! later format of segments or snapshot files must therefore keep the size of the header and the position of its checksum.
+//!
 //! Many functions have a parameter `item`. It names the data for error messages, for example "a vote".
 //!
 //! [`log`] encodes commands and log entries, `peer` and `wire` encode messages between nodes, and `snapshot` encodes the

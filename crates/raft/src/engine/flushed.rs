@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use palisade_host::{Disk, DiskFile};
 
 use super::flusher::naming;
-use crate::codec::{seal, unseal};
+use crate::codec::{DecodeError, seal, unseal};
 use crate::error::OpenError;
 
 const NAME: &str = "flushed";
@@ -47,7 +47,7 @@ impl Flushed {
             // Each flush rewrites the number, which repairs any damage to it. Bytes after it would stay, so they are ignored.
             Ok(bytes) => {
                 unseal(bytes.get(..seal(&0_u64).len()).unwrap_or(&bytes), "the number of the last fsync")
-                    .map_err(|source| OpenError::decode(&path, source))?
+                    .map_err(|source| damaged(&path, source))?
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound && stored.is_none() => {
                 create(disk, dir, &path).map_err(failed)?;
@@ -84,6 +84,14 @@ impl Flushed {
         self.file.write_at(&seal(&number), 0)?;
         self.number = number;
         Ok(())
+    }
+}
+
+/// The checksum doesn't cover the version byte. But the caller could read the log, so no newer release has written this file.
+fn damaged(path: &Path, source: DecodeError) -> OpenError {
+    match source {
+        DecodeError::Newer { found, .. } => OpenError::damaged(path, format!("its version byte is {found}")),
+        source => OpenError::damaged(path, source),
     }
 }
 

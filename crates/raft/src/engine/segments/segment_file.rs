@@ -127,13 +127,14 @@ impl SegmentFile {
         if &head[..8] != MAGIC {
             return Ok(HeadStatus::Unreadable);
         }
-        if head[8] > VERSION {
+        let u32_at = |at: usize| head[at..at + 4].try_into().map_or(0, u32::from_le_bytes);
+        let u64_at = |at: usize| head[at..at + 8].try_into().map_or(0, u64::from_le_bytes);
+        let is_intact = u32_at(12) == checksum(&head);
+        if head[8] > VERSION && is_intact {
             let newer = DecodeError::Newer { item: "a segment of the log", found: head[8] };
             return Err(OpenError::decode(&self.path, newer));
         }
-        let u32_at = |at: usize| head[at..at + 4].try_into().map_or(0, u32::from_le_bytes);
-        let u64_at = |at: usize| head[at..at + 8].try_into().map_or(0, u64::from_le_bytes);
-        if head[8] != FIRST_VERSION || u32_at(12) != checksum(&head) {
+        if head[8] != FIRST_VERSION || !is_intact {
             return Ok(HeadStatus::Unreadable);
         }
         Ok(HeadStatus::Segment(Head {

@@ -37,7 +37,7 @@ fn is_rejected(dir: &TempDir, files: &BTreeMap<String, Vec<u8>>) -> bool {
             assert_is_small_log(&recovered);
             false
         }
-        Err(OpenError::Damaged { .. } | OpenError::Newer { .. }) => true,
+        Err(OpenError::Damaged { .. }) => true,
         Err(other) => panic!("{other}"),
     }
 }
@@ -177,8 +177,11 @@ fn the_error_names_position_and_remedy() {
 #[test]
 fn a_segment_with_a_newer_version_is_an_error() {
     let mut newer = small_log();
-    // Byte 8 of the segment header is the version.
-    newer.get_mut("segment-000000").expect("the file exists")[8] = crate::codec::VERSION + 1;
+    let segment = newer.get_mut("segment-000000").expect("the file exists");
+    // Byte 8 of the segment header is the version, and bytes 12 to 15 are the checksum of the others.
+    segment[8] = crate::codec::VERSION + 1;
+    let checksum = crc32fast::hash(&[&segment[..12], &segment[16..64]].concat());
+    segment[12..16].copy_from_slice(&checksum.to_le_bytes());
     let error = open(with_files(&newer).path()).err().expect("the version is too new");
     assert!(matches!(&error, OpenError::Newer { .. }), "{error}");
 }

@@ -78,19 +78,29 @@ fn damage_in_headers_votes_and_entries_is_repaired() {
     }
 }
 
+/// Returns a running log whose first file is a spare.
+fn purged_log() -> (TempDir, Arc<dyn Engine>) {
+    let (dir, engine) = running_log();
+    engine.purge_to(LogPoint { term: 1, index: LAST - 1 });
+    flush(&*engine);
+    (dir, engine)
+}
+
 #[test]
 fn unused_space_and_spare_files_are_no_damage_unless_they_stop_a_start() {
-    for (name, at, is_damage) in [
-        ("segment-000001", SMALL as usize - 1, false),
-        ("segment-000000", 2_500, false),
-        ("segment-000000", 8, true),
-    ] {
-        let (dir, engine) = running_log();
-        engine.purge_to(LogPoint { term: 1, index: LAST - 1 });
-        flush(&*engine);
+    for (name, at) in
+        [("segment-000001", SMALL as usize - 1), ("segment-000000", 2_500), ("segment-000000", 8)]
+    {
+        let (dir, engine) = purged_log();
         change_byte(dir.path(), name, at);
-        assert_eq!(repair(dir.path(), engine), is_damage, "byte {at} of {name}");
+        assert!(!repair(dir.path(), engine), "byte {at} of {name}");
     }
+    let (dir, engine) = purged_log();
+    let spare =
+        fs::File::options().write(true).open(dir.path().join("segment-000000")).expect("the file opens");
+    spare.set_len(SMALL / 2).expect("the file is cut short");
+    assert!(!survives_a_crash(dir.path()));
+    assert!(repair(dir.path(), engine));
 }
 
 #[test]

@@ -46,7 +46,7 @@ class Workload(contextlib.ExitStack):
         wait_until(lambda: self._cluster.lock("held")["held"], "the holder has its lock")
         self.callback(self._stop)
         pauses = {self.grant: 0, self.check: 0, self.watch: 0, self.abandon: 1, self.write_large_entries: 0.15}
-        pauses |= {self.give_up: 0.2, self.observe: 0.2, self.run_job: 0.5, self.reject: 0.2, self.inspect: 2}
+        pauses |= {self.give_up: 0.2, self.observe: 0.2, self.run_job: 0.5, self.fail_jobs: 2, self.reject: 0.2, self.inspect: 2}
         for activity, pause in pauses.items():
             self._threads.append(threading.Thread(target=self._repeat, args=(activity, pause), daemon=True))
             self._threads[-1].start()
@@ -114,6 +114,12 @@ class Workload(contextlib.ExitStack):
     def run_job(self):
         command = [PROGRAM, "--quiet", "lock", f"job/{random.randrange(5)}", "--once", new_key(), "true"]
         subprocess.run(command, env=self._environment, capture_output=True, timeout=120, check=True)
+
+    def fail_jobs(self):
+        """Fills the list of 10,000 runs in a quarter of an hour. With `run_job` alone, it would grow for an hour and a half."""
+        key = new_key()
+        locks = [{"number": number, "lock": f"failing/{number}", "metadata": f"\npalisade-once: {key}"} for number in range(1, 21)]
+        self._cluster.call("batch", key=key, ttl_ms=10_000, acquire=locks, close=True)
 
     def reject(self):
         stale = [{"lock": f"stale/{new_key()}", "token": 9, "lowest_accepted": 18, "count": 1} for _ in range(10)]

@@ -73,6 +73,12 @@ impl Successors {
         self.shard(&lost.lock)?.get(&key_of(lost))
     }
 
+    fn sorted(&self) -> Vec<(&Key, &Option<NextHolder>)> {
+        let mut entries: Vec<_> = self.0.values().flat_map(|shard| shard.iter()).collect();
+        entries.sort_unstable_by_key(|(key, _)| *key);
+        entries
+    }
+
     /// Returns whether `note_end` would change anything. Most holds don't.
     fn is_changed_by(&self, hold: &EndedHold) -> bool {
         let previous = || self.shard(&hold.lock)?.range(keys_before(hold)).next_back();
@@ -126,9 +132,7 @@ impl Successors {
 /// Snapshots and the hash of the lock table have all entries in one sorted map.
 impl Serialize for Successors {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut entries: Vec<_> = self.0.values().flat_map(|shard| shard.iter()).collect();
-        entries.sort_unstable_by_key(|(key, _)| *key);
-        serializer.collect_map(entries)
+        serializer.collect_map(self.sorted())
     }
 }
 
@@ -178,7 +182,7 @@ mod tests {
         let mut successors = after_losses(101);
         successors.forget(&lost(101));
         let entries: Entries = (1..=100).map(|end| (key_of(&lost(end)), None)).collect();
-        assert_eq!(bincode::serialize(&successors).unwrap(), bincode::serialize(&entries).unwrap());
+        assert_eq!(successors.sorted(), Vec::from_iter(&entries));
         assert_eq!(Successors::from(entries), successors);
     }
 }

@@ -49,9 +49,11 @@ fn keys_before(hold: &EndedHold) -> Range<Key> {
 }
 
 /// Within a slot, the lost holds without a next holder come last.
-type Entries = BTreeMap<Key, Option<NextHolder>>;
+type Entries = BTreeMap<Key, Next>;
+/// The box halves the size of the map's nodes, and so of their copies.
+type Next = Option<Box<NextHolder>>;
 
-/// The entries take about 15 MB at the default limits. If a change during a snapshot copied all of them, the copies would
+/// The entries take 7 MB or more at the default limits. If a change during a snapshot copied all of them, the copies would
 /// fragment the heap until it had twice that size.
 const SHARDS: usize = 1_024;
 
@@ -69,11 +71,11 @@ impl Successors {
         Arc::make_mut(self.0.entry(shard_of(lock, SHARDS)).or_default())
     }
 
-    fn get(&self, lost: &EndedHold) -> Option<&Option<NextHolder>> {
+    fn get(&self, lost: &EndedHold) -> Option<&Next> {
         self.shard(&lost.lock)?.get(&key_of(lost))
     }
 
-    fn sorted(&self) -> Vec<(&Key, &Option<NextHolder>)> {
+    fn sorted(&self) -> Vec<(&Key, &Next)> {
         let mut entries: Vec<_> = self.0.values().flat_map(|shard| shard.iter()).collect();
         entries.sort_unstable_by_key(|(key, _)| *key);
         entries
@@ -95,7 +97,8 @@ impl Successors {
         let earlier = shard.range_mut(keys_before(hold)).rev().map(|(_, next)| next);
         for next in earlier.take_while(|next| next.is_none()) {
             let EndedHold { acquisition, token, grant, granted_at, .. } = *hold;
-            *next = Some(NextHolder { acquisition, client: hold.client.clone(), token, grant, granted_at });
+            let client = hold.client.clone();
+            *next = Some(Box::new(NextHolder { acquisition, client, token, grant, granted_at }));
         }
         if hold.ended.starts_lock_delay() {
             shard.insert(key_of(hold), None);
@@ -112,7 +115,7 @@ impl Successors {
 
     pub(super) fn of(&self, lost: &EndedHold) -> Successor {
         match self.get(lost) {
-            Some(Some(next)) => Successor::Ended(next.clone()),
+            Some(Some(next)) => Successor::Ended(NextHolder::clone(next)),
             Some(None) => Successor::NotEnded,
             None => Successor::Forgotten,
         }

@@ -20,7 +20,9 @@ pub(crate) const TOO_LARGE: &str = "a backup has at most 2 GiB";
 
 /// Returns the header without reading the rest, or `None` if the source isn't a backup.
 pub(crate) fn read_header(source: Box<dyn Read>) -> Option<v1::BackupHeader> {
-    parse_header(&Lines::new(source).next().ok()??.text).ok()
+    let first = Lines::new(source).next().ok()??;
+    let is_supported = parse_format(&first.text).ok()? <= FORMAT.into();
+    parse_header(&first.text).ok().filter(|_| is_supported)
 }
 
 /// Passes each item to `each`, and returns the header. If this fails, the items must not be used.
@@ -30,7 +32,26 @@ pub(crate) fn parse(source: Box<dyn Read>, mut each: impl FnMut(Line)) -> anyhow
     ensure!(!is_utf16(start), "the file is UTF-16; save it as UTF-8");
     ensure!(!start.starts_with(b"\x1f\x8b"), "the file is compressed; unpack it with gunzip");
     let first = lines.next().ok().flatten().context("the file is not a backup")?;
+    let format = parse_format(&first.text)?;
+    if format > FORMAT.into() {
+        // Damage can raise the number too, and a newer binary wouldn't help with that.
+        read_items(first, lines, |_| Ok(()))
+            .with_context(|| format!("the first line has format {format}, which is unknown"))?;
+        bail!(
+            "the backup has format {format}, but this binary supports only format {FORMAT}; use a newer one"
+        );
+    }
     let header = parse_header(&first.text)?;
+    read_items(first, lines, |text| parse_line(text).map(&mut each))?;
+    Ok(header)
+}
+
+/// Passes each line between the first and the last one to `each`, and verifies the checksum.
+fn read_items(
+    first: SavedLine,
+    mut lines: Lines,
+    mut each: impl FnMut(&str) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
     // An editor may have changed the line ends after the checksum was computed, or before.
     let (mut cleaned, mut as_saved, mut items) = (Sha256::new(), Sha256::new(), 0_u64);
     let mut line = first;
@@ -44,7 +65,7 @@ pub(crate) fn parse(source: Box<dyn Read>, mut each: impl FnMut(Line)) -> anyhow
                 "line {}: the file continues after the end of the backup; keep one backup in each file",
                 line.number
             );
-            each(parse_line(&line.text).with_context(|| format!("line {}", line.number))?);
+            each(&line.text).with_context(|| format!("line {}", line.number))?;
         }
         (items, line) = (items + 1, next);
     }
@@ -52,7 +73,7 @@ pub(crate) fn parse(source: Box<dyn Read>, mut each: impl FnMut(Line)) -> anyhow
     ensure!(end.get("end").is_some(), "the backup is incomplete, because its last line is missing");
     let is_intact = [cleaned, as_saved].into_iter().any(|hash| end == end_of(items.saturating_sub(1), hash));
     ensure!(is_intact, "the backup is damaged, because its checksum is wrong");
-    Ok(header)
+    Ok(())
 }
 
 /// The lines of a file that aren't blank.
@@ -104,13 +125,13 @@ pub(crate) fn ended_hold(line: &Line) -> Option<&v1::EndedHold> {
     }
 }
 
+fn parse_format(line: &str) -> anyhow::Result<u64> {
+    let first: Value = serde_json::from_str(line).unwrap_or_default();
+    first["backup"]["format"].as_u64().context("the file is not a backup")
+}
+
 fn parse_header(line: &str) -> anyhow::Result<v1::BackupHeader> {
     let first: Value = serde_json::from_str(line).unwrap_or_default();
-    let Some(format) = first["backup"]["format"].as_u64() else { bail!("the file is not a backup") };
-    ensure!(
-        format <= FORMAT.into(),
-        "the backup has format {format}, but this binary supports only format {FORMAT}; use a newer one"
-    );
     let header = serde_json::from_value::<v1::BackupHeader>(first["backup"].clone()).ok();
     header
         .filter(|header| header.cluster_id.parse::<ClusterId>().is_ok())

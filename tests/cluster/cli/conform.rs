@@ -15,6 +15,7 @@ use serde_json::Value;
 use super::palisade;
 
 const LOCK: &str = "orders/shard-7";
+const ATTEMPTS_MAX: usize = 5;
 
 /// The values of the flag `--wrong`, which gives the example service a fault. Each has the scenarios that must fail.
 const FAULTS: [(&str, &[&str]); 11] = [
@@ -101,6 +102,17 @@ async fn conform(live: &Live, service: &Service, api: &Api, more: &[&str]) -> Ou
     tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap()
 }
 
+/// Like `conform`, but tries again while the last scenario is unproven, which happens if a busy machine pauses the service.
+async fn conform_until_proven(live: &Live, service: &Service, api: &Api, more: &[&str]) -> Output {
+    for _ in 1..ATTEMPTS_MAX {
+        let output = conform(live, service, api, more).await;
+        if !String::from_utf8_lossy(&output.stdout).contains("unproven") {
+            return output;
+        }
+    }
+    conform(live, service, api, more).await
+}
+
 /// Returns the names of the scenarios with this result: `"right"`, `"wrong"` or `"not_run"`.
 fn scenarios_with<'a>(report: &'a Value, result: &str) -> BTreeSet<&'a str> {
     let scenarios = report["scenarios"].as_array().unwrap().iter();
@@ -159,7 +171,13 @@ async fn check_all_faults(api: &Api) {
         let service = Service::start(&live, LOCK, &data, &flags).await;
         let restart = service.restart_command();
         let flags = ["--claim", api.claim, "--read", api.read, "--restart", &restart, "-o", "json"];
-        let output = conform(&live, &service, api, &flags).await;
+        // Without a 412 for its late writes, the last scenario may stay unproven.
+        let may_stay_unproven = fault == Some("answers500");
+        let output = if may_stay_unproven {
+            conform(&live, &service, api, &flags).await
+        } else {
+            conform_until_proven(&live, &service, api, &flags).await
+        };
         let message = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(i32::from(fault.is_some())), "{fault:?}: {message}");
         let report: Value = serde_json::from_slice(&output.stdout).unwrap();
@@ -170,8 +188,7 @@ async fn check_all_faults(api: &Api) {
             must_fail.iter().copied().collect(),
             "{fault:?}: {report:#}"
         );
-        // Without a 412 for its late writes, the last scenario may stay unproven.
-        assert!(scenarios_with(&report, "not_run").is_empty() || fault == Some("answers500"), "{report:#}");
+        assert!(scenarios_with(&report, "not_run").is_empty() || may_stay_unproven, "{report:#}");
     }
 }
 
@@ -180,7 +197,7 @@ async fn scenarios_without_their_option_are_skipped() {
     let live = Live::start(1).await;
     let folder = tempfile::tempdir().unwrap();
     let service = Service::start(&live, LOCK, &folder.path().join("orders"), &[]).await;
-    let output = conform(&live, &service, &HTTP, &[]).await;
+    let output = conform_until_proven(&live, &service, &HTTP, &[]).await;
     let stdout = String::from_utf8(output.stdout).unwrap();
     assert_eq!(output.status.code(), Some(0), "{stdout}");
     assert!(stdout.contains("14 passed, 0 failed, 2 skipped"), "{stdout}");

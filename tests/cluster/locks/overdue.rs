@@ -95,7 +95,12 @@ async fn hold_max_ends_a_hold_despite_progress_reports() {
     })
     .await;
     assert!(ended.message().starts_with("OVERDUE"), "{ended}");
-    // The hold without reports began earlier, so it has ended as well.
+    // The other hold can end later, because a pause of the node extends the time for its first report.
+    eventually("the hold without reports ends", async || {
+        let list = live.http(0).get("/v1/list_incidents?prefix=silent").await?.json();
+        (list["incidents"][0]["lost"]["ended"] == "overdue").then_some(())
+    })
+    .await;
     let late = holder.release(release(&silent)).await.unwrap_err();
     assert_eq!(status_name(&late), "OVERDUE");
 }

@@ -52,9 +52,9 @@ stop_dev_cluster() {
     rm dev.log
 }
 
-# Starts the example service at 127.0.0.1:8080. It accepts orders only from the newest holder of orders/shard-7.
+# Starts the example service at 127.0.0.1:8080. It accepts orders only from the newest holder of the lock in the first argument.
 start_example_service() {
-    fenced_service --listen 127.0.0.1:8080 --lock orders/shard-7 --data orders.txt &> service.log &
+    fenced_service --listen 127.0.0.1:8080 --lock "$1" --data orders.txt &> service.log &
     disown
     wait_until grep 'listening on' service.log
 }

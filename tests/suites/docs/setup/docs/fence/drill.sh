@@ -2,5 +2,5 @@
 
 # The first command of the page needs a cluster, a service and a job.
 start_dev_cluster
-start_example_service
+start_example_service orders/shard-7
 write_drill_job

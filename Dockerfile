@@ -4,7 +4,7 @@
 #   scripts/image.sh                uses a program that is already compiled; needs no registry
 
 # This image has Rust, a C compiler and Python.
-ARG BUILD_IMAGE=rust:1.95-bookworm
+ARG BUILD_IMAGE=rust:1.100-bookworm
 # This image has /tmp, the system's certificate authorities, and a libc for `true` and for your own programs.
 ARG BASE_IMAGE=gcr.io/distroless/cc-debian12
 

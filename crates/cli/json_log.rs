@@ -47,7 +47,7 @@ pub(crate) fn line(level: Level, mut fields: Value) -> String {
 
 /// Returns the line for a message of `say!`. A node uses that only for warnings and errors.
 pub(crate) fn of_message(text: &str) -> String {
-    let text = text.strip_prefix("palisade: ").unwrap_or(text).trim_end();
+    let text = text.trim_prefix("palisade: ").trim_end();
     match text.strip_prefix("warning: ") {
         Some(warning) => line(Level::WARN, json!({ "message": warning })),
         None => line(Level::ERROR, json!({ "message": text })),

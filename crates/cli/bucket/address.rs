@@ -20,7 +20,7 @@ impl Address {
         let form = "write s3://BUCKET/PREFIX, for example s3://lake/export";
         let (bucket, prefix) =
             text.strip_prefix("s3://").and_then(|rest| rest.split_once('/')).ok_or(form)?;
-        let prefix = prefix.strip_suffix('/').unwrap_or(prefix);
+        let prefix = prefix.trim_suffix('/');
         if prefix.is_empty() {
             return Err(form.to_owned());
         }

@@ -1,6 +1,5 @@
 //! Gets keys from another program: a profile's `credential_process`, or the AWS CLI.
 
-use std::convert::Infallible;
 use std::ffi::OsString;
 use std::process::Stdio;
 use std::time::Duration;
@@ -54,7 +53,7 @@ impl Process {
             launch.command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
             tokio::select! {
                 output = launch.output() => output,
-                never = self.explain_wait() => match never {},
+                never = self.explain_wait() => never,
             }
         };
         let output = match timeout(TIMEOUT, running).await {
@@ -69,7 +68,7 @@ impl Process {
         Keys::of_json(&output.stdout)
     }
 
-    async fn explain_wait(&self) -> Infallible {
+    async fn explain_wait(&self) -> ! {
         sleep(EXPLAIN_AFTER).await;
         say!("palisade: waiting for {} to give keys, for up to {}", self.origin, span(TIMEOUT));
         std::future::pending().await

@@ -19,7 +19,7 @@ pub(super) fn for_url(url: &Uri, server: &str) -> Result<Option<Intercept>, Buck
     if is_excepted(&exceptions, url, server) {
         return Ok(None);
     }
-    let intercept = Matcher::builder().all(&proxy.value).build().intercept(url);
+    let intercept = Matcher::builder().all(&proxy.value).build_lossy().intercept(url);
     match intercept.filter(|intercept| matches!(intercept.uri().scheme_str(), Some("http" | "https"))) {
         Some(intercept) => Ok(Some(intercept)),
         None => Err(proxy.refuse("must look like http://HOST:PORT or https://HOST:PORT")),
@@ -37,6 +37,6 @@ fn is_excepted(list: &str, url: &Uri, server: &str) -> bool {
         let entry = entry.trim().trim_start_matches('.').to_lowercase();
         entry == "*" || server == entry || server.ends_with(&format!(".{entry}"))
     };
-    let any_proxy = Matcher::builder().all("http://proxy").no(list).build();
+    let any_proxy = Matcher::builder().all("http://proxy").no(list).build_lossy();
     list.split(',').any(names_server) || any_proxy.intercept(url).is_none()
 }

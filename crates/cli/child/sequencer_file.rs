@@ -1,6 +1,5 @@
 //! Keeps the sequencer in the file of a running command valid through a rotation of the cluster key.
 
-use std::convert::Infallible;
 use std::fs::File;
 use std::future::pending;
 use std::os::unix::fs::FileExt;
@@ -20,8 +19,8 @@ pub(crate) struct SequencerFile {
 
 impl SequencerFile {
     /// Replaces the sequencer whenever the cluster signs with another key. After an error, it tries again later.
-    pub(crate) async fn refresh(mut self, guard: &LockGuard) -> Infallible {
-        let Some(file) = self.file else { return pending().await };
+    pub(crate) async fn refresh(mut self, guard: &LockGuard) -> ! {
+        let Some(file) = self.file else { pending::<!>().await };
         loop {
             tokio::time::sleep(REFRESH_EVERY).await;
             let Ok(sequencer) = guard.refresh_sequencer().await else { continue };

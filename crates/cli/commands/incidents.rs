@@ -250,7 +250,7 @@ impl std::str::FromStr for Since {
     fn from_str(text: &str) -> Result<Self, String> {
         let text = text.trim();
         if !text.contains(['-', ':']) {
-            return crate::args::duration(text.strip_suffix(" ago").unwrap_or(text)).map(Self::Ago);
+            return crate::args::duration(text.trim_suffix(" ago")).map(Self::Ago);
         }
         let time = point_in_time(&text.to_uppercase()).map(Self::At);
         time.ok_or_else(|| {

@@ -219,7 +219,7 @@ impl Workers {
         let stop = async {
             tokio::select! {
                 () = shard.leaving() => {}
-                never = sequencer_file.refresh(shard.guard()) => match never {},
+                never = sequencer_file.refresh(shard.guard()) => never,
                 stalled = self.until_stalled(&name, &files) => stall.set(Some(stalled)),
             }
         };

@@ -93,7 +93,7 @@ impl Fences {
         let Some(database) = &self.database else { return work.await };
         let result = tokio::select! {
             result = work => result,
-            never = database.keep_reporting(client) => match never {},
+            never = database.keep_reporting(client) => never,
         };
         database.finish(client).await;
         result

@@ -119,7 +119,7 @@ async fn attempt(
     }
     let acquired = tokio::select! {
         acquired = acquire.acquire() => acquired,
-        never = waiting::show(globals, client, plan, session.id()) => match never {},
+        never = waiting::show(globals, client, plan, session.id()) => never,
     };
     Ok(acquired.map(|guards| (session, guards)))
 }

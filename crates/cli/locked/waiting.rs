@@ -1,6 +1,5 @@
 //! Shows on the terminal who holds the lock that `palisade lock` is waiting for.
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::io::{self, IsTerminal};
 use std::time::Duration;
@@ -21,14 +20,9 @@ const FIRST_AFTER: Duration = Duration::from_millis(300);
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Keeps one line on stderr up to date. Dropping the future clears the line. Without a terminal, it shows nothing.
-pub(super) async fn show(
-    globals: &Globals,
-    client: &Client,
-    plan: &LockPlan<'_>,
-    session: SessionId,
-) -> Infallible {
+pub(super) async fn show(globals: &Globals, client: &Client, plan: &LockPlan<'_>, session: SessionId) -> ! {
     if globals.quiet || !io::stderr().is_terminal() {
-        return pending().await;
+        pending::<!>().await;
     }
     sleep(FIRST_AFTER).await;
     let line = StatusLine;

@@ -1,6 +1,5 @@
 //! Runs the command under its locks, and reports its progress and checkpoint to the cluster.
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
 
@@ -86,8 +85,8 @@ impl Work<'_> {
         let sequencer_file = running.exposed.sequencer_file();
         let mut ended = tokio::select! {
             ended = running.watch(&program, signals, Terminal::open(), self.hold_until(pending())) => ended?,
-            never = self.report_progress(&files) => match never {},
-            never = sequencer_file.refresh(self.guard()) => match never {},
+            never = self.report_progress(&files) => never,
+            never = sequencer_file.refresh(self.guard()) => never,
         };
         self.save_results(claims.publication.as_ref(), &files, &mut ended, signals).await;
         Ok(ended)
@@ -216,7 +215,7 @@ impl Work<'_> {
 
     /// Reports progress to the cluster each time the command has touched its progress file. Without
     /// `--progress-timeout`, there is no such file and nothing to report.
-    async fn report_progress(&self, files: &CommandFiles) -> Infallible {
+    async fn report_progress(&self, files: &CommandFiles) -> ! {
         // Check at least four times within the timeout, so that a failed report can be repeated before the hold ends.
         let timeout = self.options.progress_timeout;
         let interval = timeout.map_or(CHECK_INTERVAL_MAX, |timeout| (timeout / 4).min(CHECK_INTERVAL_MAX));

@@ -17,7 +17,7 @@ const ESCAPE: &str = "write special characters in a password as %XX, for example
 pub(super) fn parse(text: &str) -> Result<Option<Parameters>, String> {
     let text = text.trim();
     // `docker run --env-file` keeps the quotes around a value.
-    let unquoted = ['"', '\''].into_iter().find_map(|quote| text.strip_prefix(quote)?.strip_suffix(quote));
+    let unquoted = ['"', '\''].into_iter().find_map(|quote| text.strip_circumfix(quote, quote));
     let text = unquoted.unwrap_or(text);
     match text.split_once("://").filter(|(scheme, _)| !scheme.contains('=')) {
         // SQLAlchemy adds the driver to the scheme, and Django has one for PostGIS.
@@ -64,7 +64,7 @@ fn parse_url(text: &str) -> Result<Parameters, String> {
 
 pub(super) fn split_port(server: &str) -> Result<(&str, &str), String> {
     let (host, port) = match server.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-        Some((address, rest)) => (address, rest.strip_prefix(':').unwrap_or(rest)),
+        Some((address, rest)) => (address, rest.trim_prefix(':')),
         None => server.split_once(':').unwrap_or((server, "")),
     };
     if !port.is_empty() && port.parse::<u16>().is_err() {

@@ -5,7 +5,6 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::ffi::OsString;
 use std::sync::Arc;
 use std::time::Duration;
@@ -122,7 +121,7 @@ impl Fencing {
             let (db, place) = connected.map_err(|error| error.advising("08P01", POOLER))?;
             let claimed = tokio::select! {
                 claimed = timeout(CLAIM_TIMEOUT, claim_in(&db, &scope, &hold)) => claimed.unwrap_or_else(|_| Err(unconfirmed())),
-                never = self.explain_wait(database) => match never {},
+                never = self.explain_wait(database) => never,
             };
             let claimed = claimed.map_err(|error| error.during(format_args!("fence {place}")))?;
             self.warn(claimed.warnings);
@@ -141,7 +140,7 @@ impl Fencing {
     }
 
     /// Names the cause of a claim that takes long, in the words of `palisade fence status`.
-    async fn explain_wait(&self, database: &Database) -> Infallible {
+    async fn explain_wait(&self, database: &Database) -> ! {
         sleep(EXPLAIN_AFTER).await;
         if let Ok((db, _)) = connect(&database.settings).await {
             self.warn(obstacles(&db).await.unwrap_or_default());
@@ -167,7 +166,7 @@ impl Fencing {
     }
 
     /// Reports the late writes of earlier holders. Their own `palisade` may be dead or frozen.
-    pub(crate) async fn keep_reporting(&self, cluster: &palisade_client::Client) -> Infallible {
+    pub(crate) async fn keep_reporting(&self, cluster: &palisade_client::Client) -> ! {
         let mut interval = LOOK_INTERVAL_MIN;
         loop {
             sleep(interval).await;

@@ -20,7 +20,7 @@ pub(crate) fn of_resources() -> Vec<ClientError> {
 
 fn rows(page: &'static str) -> impl Iterator<Item = ClientError> {
     page.lines().filter_map(|line| {
-        let (name, texts) = line.strip_prefix("| `")?.strip_suffix(" |")?.split_once("` | ")?;
+        let (name, texts) = line.strip_circumfix("| `", " |")?.split_once("` | ")?;
         let (meaning, advice) = texts.split_once(" | ")?;
         Some(ClientError { name, meaning, advice })
     })

@@ -257,7 +257,7 @@ impl TryFrom<ClientConfig> for Settings {
 
 /// Returns `host:port` of an endpoint, which can also be an `http://` URL.
 fn parse_endpoint(text: &str) -> Result<String, ConfigError> {
-    let bare = text.strip_prefix("http://").unwrap_or(text).trim_end_matches('/');
+    let bare = text.trim_prefix("http://").trim_end_matches('/');
     let port = bare
         .rsplit_once(':')
         .and_then(|(host, port)| (!host.is_empty() && !host.contains('/')).then_some(port));

@@ -41,11 +41,10 @@ fn cargo_build_and_unit_tests_compile_no_library_again() {
 /// The build script of `ring` lists the variables for which it must run again. Most of the workspace depends on that crate.
 #[test]
 fn a_build_within_a_test_compiles_no_library_again() {
-    let scripts = std::fs::read_dir(example::program().with_file_name("build")).unwrap();
-    let of_ring = scripts.map(|script| script.unwrap().path()).filter(|path| {
-        path.file_name().unwrap().to_string_lossy().starts_with("ring-") && path.join("output").exists()
-    });
-    let output: String = of_ring.map(|path| std::fs::read_to_string(path.join("output")).unwrap()).collect();
+    let units = std::fs::read_dir(example::program().with_file_name("build").join("ring")).unwrap();
+    let output: String = units
+        .filter_map(|unit| std::fs::read_to_string(unit.unwrap().path().join("run/stdout")).ok())
+        .collect();
     let watched = output.lines().filter_map(|line| line.strip_prefix("cargo:rerun-if-env-changed="));
     let from_cargo: BTreeSet<&str> = watched
         .filter(|name| (name.starts_with("CARGO_") || *name == "OUT_DIR") && std::env::var_os(name).is_some())

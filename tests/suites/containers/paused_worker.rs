@@ -28,8 +28,7 @@ pub(crate) async fn a_paused_workers_write_is_rejected(cluster: &Cluster) {
     let service = Service::start(cluster, "fenced", &[]).await;
     let mut first = pause_until_superseded(cluster, &service).await;
     let rejected = first.next_line().await;
-    let problem: Value =
-        serde_json::from_str(rejected.strip_prefix("rejected: ").unwrap_or(&rejected)).unwrap();
+    let problem: Value = serde_json::from_str(rejected.trim_prefix("rejected: ")).unwrap();
     let number = |field: &str| problem[field].as_u64().unwrap();
     assert_eq!((&problem["title"], &problem["status"]), (&"STALE".into(), &412.into()));
     first.end(REJECTED).await;

@@ -138,7 +138,7 @@ impl Schemas {
         let prefix =
             values.first().and_then(|first| first.name().strip_suffix("UNSPECIFIED")).unwrap_or_default();
         let named = values.iter().skip(usize::from(direction == Direction::Response));
-        named.map(|value| value.name().strip_prefix(prefix).unwrap_or(value.name()).to_lowercase()).collect()
+        named.map(|value| value.name().trim_prefix(prefix).to_lowercase()).collect()
     }
 
     /// Returns the fields of a message with their comments.

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
-/// Returns the path of `palisade`. Cargo builds it for the integration tests, which are in the folder `deps` next to it.
+/// Returns the path of `palisade`, which Cargo passes to the integration tests of that package.
 pub fn program() -> PathBuf {
-    std::env::current_exe().unwrap().ancestors().nth(2).unwrap().join("palisade")
+    std::env::var_os("CARGO_BIN_EXE_palisade").expect("`cargo test` sets CARGO_BIN_EXE_palisade").into()
 }
 
 /// Builds an example of the workspace, and returns the path of the program.

@@ -56,7 +56,7 @@ impl Voters {
             return None;
         }
         let description = describe(&members);
-        if let Err(rule) = self.check(&members, Some(leader).filter(|_| !is_inherited)) {
+        if let Err(rule) = self.check(&members, (!is_inherited).then_some(leader)) {
             self.violations.push(format!("{rule}: {description}"));
         }
         let (is_bootstrapped, index) = (!self.committed.0.voters.is_empty(), leader.status().committed);

@@ -84,11 +84,8 @@ impl Body {
     fn ids(&self) -> Vec<String> {
         let name =
             self.marks.lock_of(NO_CLUSTER, NO_SLOT).map(LockName::as_str).filter(|name| name.is_ascii());
-        name.unwrap_or_default()
-            .as_bytes()
-            .chunks_exact(ID_CHARS)
-            .map(|id| String::from_utf8_lossy(id).into())
-            .collect()
+        let (ids, _) = name.unwrap_or_default().as_bytes().as_chunks::<ID_CHARS>();
+        ids.iter().map(|id| String::from_utf8_lossy(id).into()).collect()
     }
 
     /// Fails if `decode` couldn't read the result.

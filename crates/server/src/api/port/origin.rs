@@ -81,7 +81,7 @@ impl Origins {
 }
 
 fn is_private(host: &str) -> bool {
-    match host.strip_suffix('.').unwrap_or(host).rsplit_once('.') {
+    match host.trim_suffix('.').rsplit_once('.') {
         // Compose has names such as `palisade.shop_default`. No public domain has an underscore.
         Some((_, domain)) if domain.contains('_') => true,
         Some((_, domain)) => PRIVATE_DOMAINS.iter().any(|private| private.eq_ignore_ascii_case(domain)),

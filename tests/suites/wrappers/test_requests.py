@@ -66,6 +66,20 @@ def test_only_a_released_holder_gets_time_to_commit(program, second, kind, store
     assert store.ids() == [1, 2, 3]
 
 
+@pytest.mark.stores("postgres", "pgbouncer", "mysql")
+@pytest.mark.logs("mysql: (unexpected EOF|invalid connection)")
+def test_pool_replaces_an_ended_session_after_a_known_loss(program, second, store, cluster):
+    """The fence refuses the commit by itself, so its own rollback is the first to find that the claim has ended the session."""
+    lost, db = open_request(program)
+    cluster.run("admin", "break", lost.name, "--yes", "--lock-delay", "0s")
+    wait_until(lost.is_lost, "the holder learns of its loss")
+    second.lock(lost.name).execute(insert(2))
+    assert db.fails("commit")
+    db.close()
+    program.lock().execute(insert(3))
+    assert store.ids() == [2, 3]
+
+
 @pytest.mark.stores("postgres")
 @pytest.mark.parametrize("full", ["pool", "pooler"])
 def test_holders_do_not_wait_for_a_spare_connection(language, kind, full, postgres, small_pooler, start):

@@ -56,6 +56,10 @@ class Link:
     def in_transaction(self) -> bool:
         raise NotImplementedError
 
+    def is_closed(self) -> bool:
+        """Returns whether the connection is known to be unusable. This sends nothing."""
+        return self.is_discarded
+
     def begins_itself(self, sql: str) -> bool:
         """Returns whether the program expects this statement to begin a transaction that stays open."""
         raise NotImplementedError

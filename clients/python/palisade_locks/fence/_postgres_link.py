@@ -53,6 +53,10 @@ class PostgresLink(Link):
     def in_transaction(self) -> bool:
         return self._status() in (POSTGRES_IN_TRANSACTION, POSTGRES_IN_FAILED_TRANSACTION)
 
+    def is_closed(self) -> bool:
+        driver = self.driver
+        return bool(driver.is_closed() if hasattr(driver, "is_in_transaction") else driver.closed)
+
     def _status(self) -> int | None:
         if self._is_psycopg:
             # libpq shows no status while a pipeline waits for results.
@@ -61,10 +65,12 @@ class PostgresLink(Link):
             elif not self.raw.autocommit:
                 return POSTGRES_IN_TRANSACTION
             return self._last_status
+        if self.is_closed():
+            return None
         driver = self.driver
         if hasattr(driver, "is_in_transaction"):
-            return POSTGRES_IN_TRANSACTION if not driver.is_closed() and driver.is_in_transaction() else None
-        return None if driver.closed else int(driver.info.transaction_status)
+            return POSTGRES_IN_TRANSACTION if driver.is_in_transaction() else None
+        return int(driver.info.transaction_status)
 
     def begins_itself(self, sql: str) -> bool:
         return not self.raw.autocommit

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from sqlalchemy import Connection, Engine, event
+from sqlalchemy.engine import ExceptionContext
 from sqlalchemy.exc import DBAPIError
 from sqlalchemy.orm import Session, scoped_session
 from sqlalchemy.pool import NullPool, QueuePool, _ConnectionFairy
@@ -167,6 +168,7 @@ def _hook_engine(engine: Engine) -> None:
     dialect = engine.dialect
     event.listen(engine, "checkout", lambda _driver, _record, pooled: _fence(pooled, dialect, None))
     event.listen(engine, "checkin", _check_in)
+    event.listen(engine, "handle_error", _report_disconnect)
 
 
 @functools.cache
@@ -212,6 +214,21 @@ def _check_in(raw: object, record: Any) -> None:
             if gate.link.is_discarded:
                 record.invalidate()
         gate.close()
+
+
+def _report_disconnect(context: ExceptionContext) -> None:
+    """Invalidates a connection whose session has ended, although the error doesn't say so.
+
+    For example, the fence refuses a lost holder's commit, and only its own rollback finds that the next claim has ended the
+    session. SQLAlchemy would keep using that connection, and its pool would log an error.
+    """
+    connection = context.connection
+    if context.is_disconnect or connection is None or connection.closed or connection.invalidated:
+        return
+    gate = getattr(connection.connection, "_palisade_gate", None)
+    if gate and gate.link.is_closed():
+        context.is_disconnect = True
+        context.invalidate_pool_on_disconnect = False
 
 
 def _find(dialect: object, own: Sequence[Attachment], of_session: Sequence[Attachment]) -> tuple[Attachment, ...]:

@@ -1,4 +1,4 @@
-"""Checks that each kind of MySQL connection is discarded if the fence can't clean it up."""
+"""Checks that each kind of connection is discarded if the fence can't clean it up."""
 
 import asyncio
 import contextlib
@@ -9,6 +9,7 @@ import pymysql
 import pytest
 import test_sessions
 from cluster import wait_until
+from sqlalchemy import URL
 from sqlalchemy.ext.asyncio import create_async_engine
 from test_sessions import insert, value
 
@@ -64,3 +65,32 @@ def test_failed_rollback_leaves_no_write_to_commit(shop):
         db.commit()
     pytest.raises(pymysql.Error, db.commit)
     assert shop.store.ids() == []
+
+
+@pytest.mark.parametrize(
+    ("shop", "driver"),
+    [("postgres", "postgresql+asyncpg"), ("postgres", "postgresql+psycopg_async"), ("mysql", "mysql+aiomysql")],
+    indirect=["shop"],
+)
+def test_async_engine_learns_that_a_claim_has_ended_its_session(shop, driver, cluster):
+    def take_over(held):
+        cluster.run("admin", "break", shop.name, "--yes", "--lock-delay", "0s")
+        wait_until(lambda: not held.remaining, "the lock is lost")
+        db = shop.connect()
+        with shop.scope(db):
+            value(db, insert(2))
+            db.commit()
+
+    async def main():
+        engine = create_async_engine(URL.create(driver, shop.address["user"], None, **server))
+        async with engine.connect() as db:
+            with pytest.raises(Exception, match="(?i)broke"), shop.scope(engine) as held:
+                await db.exec_driver_sql(insert(1))
+                take_over(held)
+                await db.commit()
+            assert db.invalidated
+        await engine.dispose()
+
+    server = {name: shop.store.address[name] for name in ("host", "port", "database")}
+    asyncio.run(main())
+    assert shop.store.ids() == [2]

@@ -121,7 +121,8 @@ type driverTx struct {
 }
 
 func (t driverTx) Commit() error {
-	return t.conn.gate.Commit(context.Background(), t.base.Commit, t.Rollback)
+	commit := func() error { return t.conn.base.note(t.base.Commit()) }
+	return t.conn.gate.Commit(context.Background(), commit, t.Rollback)
 }
 
 func (t driverTx) Rollback() error {

@@ -8,6 +8,7 @@ import (
 	"database/sql/driver"
 	"errors"
 	"fmt"
+	"net"
 )
 
 type driverLink struct {
@@ -17,8 +18,10 @@ type driverLink struct {
 
 func (l *driverLink) Discard() { l.isBroken = true }
 
+// note discards a connection that has broken. If a claim ends a session while a request arrives, lib/pq returns the network's error,
+// and older versions leave that connection in the pool.
 func (l *driverLink) note(err error) error {
-	if errors.Is(err, driver.ErrBadConn) {
+	if errors.Is(err, driver.ErrBadConn) || errors.As(err, new(*net.OpError)) {
 		l.Discard()
 	}
 	return err

@@ -1,7 +1,8 @@
-"""A relay between a pool and its database that makes one statement fail while the connection survives."""
+"""A relay between a pool and its database that makes one statement fail, or resets its connection."""
 
 import contextlib
 import socket
+import struct
 import threading
 
 
@@ -15,6 +16,8 @@ class Spoiler(contextlib.AbstractContextManager):
         self._replacement = None
         self._is_armed = False
         self.has_spoiled = False
+        # If this is set, the next request gets a TCP reset instead of a response, which clears it.
+        self.must_reset = False
         self.port = self._listener.getsockname()[1]
         threading.Thread(target=self._accept, daemon=True).start()
 
@@ -36,9 +39,17 @@ class Spoiler(contextlib.AbstractContextManager):
 
     def _serve(self, client):
         with client, socket.create_connection(self._database) as database:
-            responses = threading.Thread(target=_copy, args=(database, client, bytes), daemon=True)
+            responses = threading.Thread(target=_copy, args=(database, client), daemon=True)
             responses.start()
-            _copy(client, database, self._spoil)
+            with contextlib.suppress(OSError):
+                while data := client.recv(65536):
+                    if self.must_reset:
+                        self.must_reset = False
+                        _reset(client)
+                        break
+                    database.sendall(self._spoil(data))
+            with contextlib.suppress(OSError):
+                database.shutdown(socket.SHUT_RDWR)
             responses.join()
 
     def _spoil(self, data):
@@ -52,9 +63,14 @@ class Spoiler(contextlib.AbstractContextManager):
         return data.replace(old, new)
 
 
-def _copy(source, destination, change):
+def _reset(connection):
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    connection.close()
+
+
+def _copy(source, destination):
     with contextlib.suppress(OSError):
         while data := source.recv(65536):
-            destination.sendall(change(data))
+            destination.sendall(data)
     with contextlib.suppress(OSError):
         destination.shutdown(socket.SHUT_RDWR)

@@ -8,6 +8,7 @@ import socket
 import subprocess
 import sys
 import threading
+from pathlib import Path
 
 import psycopg
 import pytest
@@ -160,10 +161,18 @@ def test_functions_of_the_page_are_those_of_the_services():
     assert functions and all(function in services for function in functions)
 
 
-# With slow writes, newer holders wait so long that they end the sessions of earlier ones.
-@pytest.mark.logs("terminating connection due to administrator command")
+# With slow writes, newer holders wait so long that they end the sessions of earlier ones. If PostgreSQL's last message arrives
+# together with a statement's result, libpq passes it on as a notice, and the next statement fails with the second error.
+ENDED_SESSION = "terminating connection due to administrator command|server closed the connection unexpectedly"
+
+
+@pytest.mark.logs(ENDED_SESSION)
 @pytest.mark.parametrize(("framework", "write_seconds"), [*((name, 0) for name in SERVERS), ("flask", 0.15)])
-def test_service_passes_palisade_conform(cluster, postgres, database_url, tmp_path, monkeypatch, framework, write_seconds):
+def test_service_passes_palisade_conform(
+    cluster, postgres, database_url, tmp_path, monkeypatch, error_file, framework, write_seconds
+):
+    database_log = Path(postgres, "log")
+    ended_before = database_log.read_text().count("administrator command")
     monkeypatch.setenv("DATABASE_URL", database_url)
     monkeypatch.chdir(tmp_path)
     shutil.copytree(SERVICES, tmp_path, dirs_exist_ok=True)
@@ -184,3 +193,5 @@ def test_service_passes_palisade_conform(cluster, postgres, database_url, tmp_pa
         )
     # `conform` skips the scenario that restarts the service, because the command has no `--restart`.
     assert result.returncode == 0 and " 0 failed, 1 skipped" in result.stdout, result.stdout + result.stderr
+    ended = database_log.read_text().count("administrator command") - ended_before
+    assert len(re.findall(ENDED_SESSION, error_file.read_text())) <= ended, "a connection broke without a claim"

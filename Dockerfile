@@ -19,7 +19,7 @@ COPY . .
 RUN mkdir -p data prebuilt \
     && if [ ! -x prebuilt/palisade ]; then \
         if [ "$PGO" = no ]; then \
-            program=$(CARGO_PROFILE_RELEASE_OPT_LEVEL=s scripts/build-static.sh); \
+            program=$(CARGO_PROFILE_RELEASE_OPT_LEVEL=s CARGO_PROFILE_RELEASE_CODEGEN_UNITS=1 scripts/build-static.sh); \
         else \
             rustup component add llvm-tools && program=$(scripts/optimize.sh); \
         fi \

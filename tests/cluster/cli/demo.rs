@@ -119,7 +119,8 @@ fn a_pause_shorter_than_the_lease_is_an_error() {
 #[cfg(target_os = "linux")] // Finds the worker in /proc.
 #[tokio::test]
 async fn worker_b_keeps_its_lock_if_it_stalls_for_longer_than_the_ttl() {
-    let _turn = Turn::for_nodes(3);
+    // One wait covers the cluster's start and all of worker A's turn, so other tests must not delay them.
+    let _turn = Turn::for_cores(2);
     let folder = tempfile::tempdir().unwrap();
     let mut demo = tokio::process::Command::from(palisade());
     demo.args(["demo", "--round", "unfenced", "--pause", "7s"]).env("TMPDIR", folder.path());

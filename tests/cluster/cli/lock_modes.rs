@@ -133,7 +133,8 @@ async fn next_holder_gets_the_checkpoint_even_after_a_crash() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn command_is_stopped_after_its_own_deadlines() {
-    let live = Live::start(1).await;
+    // The test must pause the node well before the 2 s deadlines, so other tests must not delay it.
+    let live = Live::start_busy(1, &[]).await;
     let client = live.client(Duration::from_secs(10));
     let common = ["--lock-delay", "0s", "--kill-after", "300ms"];
     let sleeps = ["--", "sh", "-c", "echo ready; exec sleep 1000"];

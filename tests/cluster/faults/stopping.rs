@@ -75,7 +75,8 @@ async fn a_single_node_does_not_drain() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_drain_ends_when_the_other_nodes_are_gone() {
-    let mut live = Live::start_insecure(3, &[]).await;
+    // If the connections open too slowly, the node closes the first ones as idle, and the drain is too short.
+    let mut live = Live::start_busy_insecure(3).await;
     let (leader, [stopping, other]) = (live.leader().await, live.followers().await);
     let _connections = crowd(&live, stopping, 3_500).await;
     live.cluster.signal(stopping, Signal::TERM);

@@ -103,6 +103,11 @@ impl Live {
         Self::with_turn(processes(count, flags), Turn::for_cores(2)).started().await
     }
 
+    /// Like [`Live::start_busy`], but the nodes run with `--insecure`.
+    pub async fn start_busy_insecure(count: usize) -> Self {
+        Self::with_turn(processes(count, &[]).insecure(), Turn::for_cores(2)).started().await
+    }
+
     /// Like [`Live::prepare`], for a test that needs fast timers, such as `Timing::default()`. Such nodes must respond evenly,
     /// so they get one core for themselves.
     pub fn prepare_with_timing(count: usize, timing: Timing) -> Self {

@@ -49,11 +49,20 @@ pub(super) fn items(live: &Live, file: &str) -> Vec<String> {
     read(live, file).lines().filter(|line| line.contains("\"changed\":")).map(str::to_owned).collect()
 }
 
+/// Returns the output of `palisade admin settings`. A new cluster raises its version shortly after it starts, so this waits for that.
+pub(super) async fn read_settings(live: &Live) -> Value {
+    eventually("the cluster has raised its version", async || {
+        let output = run(live, "admin settings").await;
+        (output["settings"]["cluster_version"] == output["newest_version"]).then_some(output)
+    })
+    .await
+}
+
 /// Changes a setting and adds a lock-delay rule. Returns all settings and rules, as `palisade admin settings` prints them.
 pub(super) async fn configure(live: &Live) -> Value {
     run(live, "admin settings waiters_per_lock_max=77").await;
     run(live, "admin delay-rule orders/ --min 1s --fenced-by db").await;
-    run(live, "admin settings").await
+    read_settings(live).await
 }
 
 /// Saves a checkpoint for the locks `orders/0`, `orders/1` and so on.
@@ -127,7 +136,7 @@ async fn restore_after_a_total_loss_brings_back_all_items() {
     assert_eq!(unchanged.sum::<Option<u64>>(), Some(53), "{again}");
     run(&live, "backup after.jsonl").await;
     assert!(items(&live, "after.jsonl") == items(&live, "b.jsonl"));
-    assert_eq!(run(&live, "admin settings").await, settings);
+    assert_eq!(read_settings(&live).await, settings);
     assert_work_continues(&live, &worker, &text, saved["header"]["last_token"].as_u64().unwrap()).await;
     let is_audited = async || live.cluster.log(0).find(r#""item":"the settings""#);
     eventually("the audit log names restored items", is_audited).await;
@@ -202,7 +211,7 @@ fn with_checksum(text: &str) -> String {
 #[tokio::test]
 async fn unusable_file_is_refused_before_any_change() {
     let (mut live, ..) = start_with_worker(1, &[]).await;
-    let (defaults, settings) = (run(&live, "admin settings").await, configure(&live).await);
+    let (defaults, settings) = (read_settings(&live).await, configure(&live).await);
     let saved = run(&live, "backup good.jsonl").await;
     let (good, cluster) = (read(&live, "good.jsonl"), saved["header"]["cluster_id"].as_str().unwrap());
     lose_all_data(&mut live).await;
@@ -220,10 +229,10 @@ async fn unusable_file_is_refused_before_any_change() {
         write(&text);
         assert_fails(&live, "restore good.jsonl b.jsonl", code, message).await;
     }
-    assert_eq!(run(&live, "admin settings").await, defaults);
+    assert_eq!(read_settings(&live).await, defaults);
     // The file now has the last of these cases, a backup with another cluster ID. `--yes` allows that.
     run(&live, "restore --yes b.jsonl").await;
-    assert_eq!(run(&live, "admin settings").await, settings);
+    assert_eq!(read_settings(&live).await, settings);
     write(&with_checksum(&good.replace("orders-worker", "root")));
     assert_fails(&live, "restore b.jsonl", 1, "could not restore the principal root").await;
 }

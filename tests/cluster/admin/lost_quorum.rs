@@ -6,7 +6,7 @@ use std::process::Command;
 use palisade_testkit::live::{Live, WAIT_TIMEOUT, eventually, palisade};
 
 use super::backup::{
-    assert_fails, assert_work_continues, configure, items, output_of, run, save_checkpoints,
+    assert_fails, assert_work_continues, configure, items, output_of, read_settings, run, save_checkpoints,
 };
 use crate::cluster::security::principals::{HOUR, start_with_worker};
 
@@ -49,7 +49,7 @@ async fn help_page_recovers_a_cluster_from_one_disk() {
     live.cluster.start_all().unwrap();
     follow_step(&live, 5).await;
     follow_step(&live, 6).await;
-    assert_eq!(run(&live, "admin settings").await, settings);
+    assert_eq!(read_settings(&live).await, settings);
     assert_work_continues(&live, &worker, "row 7", last_token).await;
 
     // The old nodes come back at their addresses. Together they would be a majority of the old cluster, so they must
@@ -86,7 +86,7 @@ async fn backup_of_a_killed_node_has_its_snapshot_and_its_log() {
         output_of(copy, 0).await;
         live.cluster.start_all().unwrap();
         live.ready().await;
-        assert_eq!(run(&live, "admin settings").await, settings, "the node can still use its directory");
+        assert_eq!(read_settings(&live).await, settings, "the node can still use its directory");
         run(&live, "backup running.jsonl").await;
         // `behind` is a copy of the directory from before the restart. Its backup must not replace the newer one.
         assert_fails(&live, "backup --data-dir behind running.jsonl", 2, "is not an earlier backup").await;

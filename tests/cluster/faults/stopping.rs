@@ -38,6 +38,7 @@ async fn connect(address: &str) -> BoxedIo {
     connection
 }
 
+/// Opens many connections. The test needs its own cores, or the node closes the first ones as idle before the last ones are open.
 async fn crowd(live: &Live, node: usize, count: usize) -> Vec<BoxedIo> {
     palisade_host::raise_open_files_max().unwrap();
     let mut connections = Vec::new();
@@ -53,7 +54,7 @@ fn has_drained(live: &Live, node: usize) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_drain_announces_the_end_of_each_connection() {
-    let mut live = Live::start_insecure(3, &[]).await;
+    let mut live = Live::start_busy_insecure(3).await;
     let leader = live.leader().await;
     let mut connections = crowd(&live, leader, 600).await;
     live.cluster.signal(leader, Signal::TERM);
@@ -67,7 +68,7 @@ async fn a_drain_announces_the_end_of_each_connection() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_node_does_not_drain() {
-    let mut live = Live::start_insecure(1, &[]).await;
+    let mut live = Live::start_busy_insecure(1).await;
     let _connections = crowd(&live, 0, 600).await;
     assert_eq!(live.cluster.terminate(0, WAIT_TIMEOUT), Some(0));
     assert!(!has_drained(&live, 0));
@@ -75,7 +76,6 @@ async fn a_single_node_does_not_drain() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_drain_ends_when_the_other_nodes_are_gone() {
-    // If the connections open too slowly, the node closes the first ones as idle, and the drain is too short.
     let mut live = Live::start_busy_insecure(3).await;
     let (leader, [stopping, other]) = (live.leader().await, live.followers().await);
     let _connections = crowd(&live, stopping, 3_500).await;

@@ -21,6 +21,7 @@ mod killed_leaders;
 // Only debug builds can lower the size limit.
 #[cfg(debug_assertions)]
 mod large_entries;
+mod late_binds;
 mod late_release;
 mod limits;
 pub(crate) mod load;

@@ -20,8 +20,7 @@ const SHARED_CHECKPOINT_BYTES_MAX: u64 = 1 << 20;
 
 impl Call<'_> {
     /// Binds the session, and responds with what it holds and waits for. The table stays locked during both steps, so each
-    /// change appears either in this response or as a later event. If several streams bind a session, the last one gets the
-    /// events.
+    /// change appears either in this response or as a later event.
     pub(crate) fn bind(&self, request: &v1::BindRequest) -> Option<Proposal> {
         let id = match self.session_of_key(&request.key) {
             Ok(Lookup::Found(id)) => id,

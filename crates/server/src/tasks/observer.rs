@@ -173,9 +173,10 @@ fn notify_client(coordinator: &Coordinator, event: &Event, index: u64, table: &L
             }
         }
         Event::Session(SessionEvent::Ended { session, .. }) => {
-            let Some(to) = routes.take_session(*session) else { return };
-            if let Some(wire) = convert::session::event(event, index) {
-                to.event(wire);
+            for to in routes.take_session(*session) {
+                if let Some(wire) = convert::session::event(event, index) {
+                    to.event(wire);
+                }
             }
         }
         // Only these two end reasons need an event. Otherwise the client has ended the hold itself and gets a response, or it
@@ -185,15 +186,17 @@ fn notify_client(coordinator: &Coordinator, event: &Event, index: u64, table: &L
             ended: EndReason::Overdue | EndReason::Broken,
             ..
         }) => {
-            let Some(to) = routes.of_holder(*acquisition) else { return };
-            if let Some(wire) = convert::session::event(event, index) {
-                to.event(wire);
+            for to in routes.of_holder(*acquisition) {
+                if let Some(wire) = convert::session::event(event, index) {
+                    to.event(wire);
+                }
             }
         }
         Event::Session(SessionEvent::Contended { holder, .. }) => {
-            let Some(to) = routes.of_holder(*holder) else { return };
-            if let Some(wire) = convert::session::event(event, index) {
-                to.hint(wire);
+            for to in routes.of_holder(*holder) {
+                if let Some(wire) = convert::session::event(event, index) {
+                    to.hint(wire);
+                }
             }
         }
         Event::Lock(_) | Event::Session(_) | Event::Cluster(_) => {}

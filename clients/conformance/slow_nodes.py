@@ -88,12 +88,14 @@ def checks_in_a_healthy_cluster_cause_no_reconnections(test):
 
     def new_connections():
         """Returns their number for 3 s in which some callers give up, or `None` if the machine stalled meanwhile."""
+        # These make the client forget an earlier stall. After even one stall of a second, it is right to probe the other nodes.
+        times = [response_time(resource, request) for _ in range(25)]
         time.sleep(0.5)
-        before, until, times = len(relay.connections), time.monotonic() + 3, []
+        before, until = len(relay.connections), time.monotonic() + 3
         while time.monotonic() < until:
             check(resource, request, timeout_ms=1).answer.result(40)
             times += [response_time(resource, request) for _ in range(25)]
-        return [len(relay.connections) - before] if sorted(times)[-2] < 0.1 else None
+        return [len(relay.connections) - before] if max(times) < 0.1 else None
 
     assert wait_until(new_connections, "the cluster responds quickly for 3 s") == [0]
 

@@ -49,7 +49,10 @@ pub(super) fn items(live: &Live, file: &str) -> Vec<String> {
     read(live, file).lines().filter(|line| line.contains("\"changed\":")).map(str::to_owned).collect()
 }
 
-/// Returns the output of `palisade admin settings`. A new cluster raises its version shortly after it starts, so this waits for that.
+/// A cluster bootstraps with version 1 if a member responds too slowly. With this flag, it doesn't keep that version for an hour.
+pub(super) const UPGRADE_AT_ONCE: &str = "--upgrade-after=0s";
+
+/// Returns the output of `palisade admin settings`, once the cluster has the newest version. Several nodes need `UPGRADE_AT_ONCE`.
 pub(super) async fn read_settings(live: &Live) -> Value {
     eventually("the cluster has raised its version", async || {
         let output = run(live, "admin settings").await;
@@ -113,7 +116,7 @@ async fn is_accepted(live: &Live, node: usize, access_token: &str) -> bool {
 
 #[tokio::test]
 async fn restore_after_a_total_loss_brings_back_all_items() {
-    let (mut live, _, worker) = start_with_worker(3, &[]).await;
+    let (mut live, _, worker) = start_with_worker(3, &[UPGRADE_AT_ONCE]).await;
     let settings = configure(&live).await;
     // Each checkpoint has the maximum size of 4 KiB, so the backup needs several pages, and the restore several requests.
     let text = "\"ü\n".repeat(1_024);

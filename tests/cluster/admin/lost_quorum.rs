@@ -6,7 +6,8 @@ use std::process::Command;
 use palisade_testkit::live::{Live, WAIT_TIMEOUT, eventually, palisade};
 
 use super::backup::{
-    assert_fails, assert_work_continues, configure, items, output_of, read_settings, run, save_checkpoints,
+    UPGRADE_AT_ONCE, assert_fails, assert_work_continues, configure, items, output_of, read_settings, run,
+    save_checkpoints,
 };
 use crate::cluster::security::principals::{HOUR, start_with_worker};
 
@@ -28,7 +29,7 @@ async fn follow_step(live: &Live, number: u32) {
 
 #[tokio::test]
 async fn help_page_recovers_a_cluster_from_one_disk() {
-    let (mut live, _, worker) = start_with_worker(3, &[]).await;
+    let (mut live, _, worker) = start_with_worker(3, &[UPGRADE_AT_ONCE]).await;
     save_checkpoints(live.context(&worker), 1, "row 7").await;
     let settings = configure(&live).await;
     let last_token = live.client(HOUR).backup("").await.unwrap().header.unwrap().last_token;

@@ -173,6 +173,7 @@ class Reader:
         run_block("sh", re.search(r".*port-forward.*", self.sections["Connect from your machine"][0][1])[0])
         shell("palisade status --wait-ready")
         assert "reports" not in shell("palisade access"), "the new cluster must be empty"
+        shell("palisade admin upgrade")
         shell("palisade restore backup.jsonl")
         token = acquire_token("reports/held")
         assert token > self.old_token, f"the token {token} must be higher than {self.old_token}"

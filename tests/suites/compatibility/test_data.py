@@ -56,22 +56,28 @@ def test_jobs_below_cluster_version_7_are_skipped_but_not_restored(tmp_path):
         assert status == 400 and "needs cluster version 7" in problem["detail"]
 
 
-def test_recovery_page_restores_jobs_into_a_cluster_with_an_old_version(tmp_path):
+def test_recovery_page_restores_job_keys_into_a_cluster_with_version_1(tmp_path):
+    def import_file(number):
+        return cluster.run("lock", "recovered", "--once", f"{number}.csv", "--keep-keys", "echo", "ran")
+
     page = (REPOSITORY / "docs/operate/lost-quorum.md").read_text()
     step = page.split("\n## 5. Restore\n")[1].split("\n## ")[0]
     backup = tmp_path / "n1.jsonl"
     for name in ("lost", "new"):
-        stored.unpack(FORMATS / "4360c38/segments.tar.xz", tmp_path / name)
+        stored.unpack(FORMATS / "54ec172/segments.tar.xz", tmp_path / name)
     with stored.StoredCluster(PROGRAM, tmp_path / "lost") as cluster:
         cluster.run("admin", "upgrade")
-        cluster.run("lock", "recovered", "--once", "1.csv", "--keep-keys", "true")
+        # Below version 7, a restore keeps only the last 32 keys.
+        for number in range(40):
+            import_file(number)
         cluster.run("backup", backup)
     with stored.StoredCluster(PROGRAM, tmp_path / "new") as cluster:
-        assert cluster.call("get_status")["cluster_version"] == 6
+        assert cluster.call("get_status")["cluster_version"] == 1
         for command in re.findall(r"^\$ palisade (.*)", step, re.MULTILINE):
             cluster.run(*(backup if word == backup.name else word for word in command.split()))
-        keeps_keys = {job["lock"]: job["keeps_keys"] for job in cluster.call("list_jobs")["jobs"]}
-        assert keeps_keys.get("recovered") is True
+        cluster.run("admin", "upgrade")
+        assert import_file(0) == "", "the oldest key must not run again"
+        assert import_file(40) == "ran\n"
 
 
 @each_release

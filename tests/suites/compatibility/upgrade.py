@@ -161,6 +161,7 @@ def go_back(release, old, folder, cli):
         shutil.rmtree(folder / f"n{node + 1}")
     with with_release(stored.StoredCluster(old, folder), old) as cluster:
         backup = folder / ("backup.jsonl" if cli == old else "whole.jsonl")
+        subprocess.run([cli, "admin", "upgrade"], env=cluster.environment, check=True)
         subprocess.run([cli, "restore", backup, "--yes"], env=cluster.environment, check=True)
         assert cluster.call("get_settings")["settings"]["waiters_per_lock_max"] == 500
         for part in stored.PARTS:

@@ -80,6 +80,19 @@ def response_time(resource, request):
     return time.monotonic() - began
 
 
+def becomes_fast(resource, request, slow_since):
+    """Checks until 25 in a row are fast. Returns false if the slow ones last nearly a second, after which a client may probe."""
+    fast = 0
+    while fast < 25:
+        if response_time(resource, request) < 0.1:
+            fast += 1
+        elif time.monotonic() - slow_since < 0.7:
+            fast = 0
+        else:
+            return False
+    return True
+
+
 @scenario
 def checks_in_a_healthy_cluster_cause_no_reconnections(test):
     relay, _, resource, request = resource_at_node(test, 1)
@@ -88,14 +101,16 @@ def checks_in_a_healthy_cluster_cause_no_reconnections(test):
 
     def new_connections():
         """Returns their number for 3 s in which some callers give up, or `None` if the machine stalled meanwhile."""
-        # These make the client forget an earlier stall. After even one stall of a second, it is right to probe the other nodes.
-        times = [response_time(resource, request) for _ in range(25)]
+        # This makes the client forget an earlier stall.
+        if not becomes_fast(resource, request, time.monotonic()):
+            return None
         time.sleep(0.5)
         before, until = len(relay.connections), time.monotonic() + 3
-        while time.monotonic() < until:
+        while (began := time.monotonic()) < until:
             check(resource, request, timeout_ms=1).answer.result(40)
-            times += [response_time(resource, request) for _ in range(25)]
-        return [len(relay.connections) - before] if max(times) < 0.1 else None
+            if not becomes_fast(resource, request, began):
+                return None
+        return [len(relay.connections) - before]
 
     assert wait_until(new_connections, "the cluster responds quickly for 3 s") == [0]
 

@@ -1,6 +1,7 @@
 package palisade;
 
 import static org.junit.Assert.assertEquals;
+import static org.junit.Assert.assertTrue;
 
 import java.io.OutputStream;
 import java.io.PrintStream;
@@ -8,6 +9,9 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.Executors;
+import java.util.concurrent.ScheduledExecutorService;
+import java.util.concurrent.TimeUnit;
 import org.junit.Test;
 import org.springframework.beans.factory.support.AbstractBeanDefinition;
 import org.springframework.beans.factory.support.RootBeanDefinition;
@@ -36,6 +40,8 @@ public class SpringIT {
                 }
                 return tokens.size() >= 3 && first.isActive() && second.isActive();
             });
+            stopScheduler(first);
+            stopScheduler(second);
         } finally {
             System.setOut(output);
         }
@@ -45,6 +51,13 @@ public class SpringIT {
         assertEquals(lines.stream().distinct().toList(), lines);
     }
 
+    /** Closing the application would interrupt a job that is still running, which Spring logs as an error. */
+    private static void stopScheduler(GenericApplicationContext application) throws InterruptedException {
+        var scheduler = application.getBean(ScheduledExecutorService.class);
+        scheduler.shutdown();
+        assertTrue("the last job ends", scheduler.awaitTermination(60, TimeUnit.SECONDS));
+    }
+
     private static GenericApplicationContext start() throws ClassNotFoundException {
         var application = new GenericApplicationContext();
         application.getEnvironment().getPropertySources().addFirst(new MapPropertySource("test", Map.of("invoices.cron", "* * * * * *")));
@@ -52,6 +65,7 @@ public class SpringIT {
         client.setFactoryMethodName("connect");
         var job = new RootBeanDefinition(Class.forName("Invoices"));
         job.setAutowireMode(AbstractBeanDefinition.AUTOWIRE_CONSTRUCTOR);
+        application.getBeanFactory().registerSingleton("scheduler", Executors.newSingleThreadScheduledExecutor());
         application.registerBeanDefinition("palisade", client);
         application.registerBeanDefinition("invoices", job);
         application.registerBeanDefinition("scheduling", new RootBeanDefinition(ScheduledAnnotationBeanPostProcessor.class));

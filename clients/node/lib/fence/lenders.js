@@ -11,8 +11,21 @@ export const pgPoolLender = cached((pool) => ({
   hasOnlyOne: pool.options?.max === 1,
   isFull: () => pool.totalCount - pool.idleCount + pool.waitingCount >= (pool.options?.max ?? Infinity),
   lend: () => outsideBlocks(() => pool.connect()),
-  takeBack: (client, breakage) => outsideBlocks(() => client.release(breakage)),
+  takeBack: (client, breakage) => outsideBlocks(() => breakage ? discard(client, breakage) : client.release(breakage)),
 }));
+
+/**
+ * The pool adds its error listener even to a connection that it discards, and PgBouncer reports an ended session twice.
+ * The second error would end a program that has no listener on the pool.
+ * @param {PgClient} client @param {unknown} breakage
+ */
+function discard(client, breakage) {
+  const earlier = client.listeners("error");
+  client.release(breakage);
+  for (const listener of client.listeners("error")) {
+    if (!earlier.includes(listener)) client.off("error", /** @type {() => void} */ (listener));
+  }
+}
 
 /** @type {(pool: MysqlPool) => Lender<MysqlConnection>} */
 export const mysqlPoolLender = cached((pool) => ({

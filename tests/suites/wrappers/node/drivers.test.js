@@ -162,3 +162,17 @@ test("statements behind a failed removal of the token fail unsent", only("mysql"
   assert.deepEqual(await column(pool, "SELECT body FROM orders"), ["fenced"]);
   for (const { reason } of results) assert.match(reason.message, /could not remove the fencing token/);
 });
+
+test("a second error of an ended session doesn't reach the pool", only("postgres"), async (t) => {
+  const { host, port, user, database } = address;
+  // Without a listener for errors, this pool would throw them.
+  const own = new pg.Pool({ host, port, user, database });
+  t.after(() => own.end());
+  const connections = [];
+  own.on("connect", (connection) => connections.push(connection));
+  await client.withLock("node/ended", async (lock) => {
+    await assert.rejects(fence.wrap(own, lock).query("SELECT pg_terminate_backend(pg_backend_pid())"), { code: "57P01" });
+  });
+  const late = { name: "error", code: "08P01", message: "server conn crashed?" };
+  assert.doesNotThrow(() => connections[0].connection.emit("errorMessage", late));
+});

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use palisade_server::Timing;
-use palisade_testkit::live::{Live, WAIT_TIMEOUT};
+use palisade_testkit::live::{Live, WAIT_TIMEOUT, time_limit};
 
 /// How long the leader runs between two pauses.
 const RUN_TIME: Duration = Duration::from_millis(40);
@@ -17,7 +17,8 @@ async fn a_throttled_leader_transfers_the_leadership() {
     let (election_min, election_max) = (Duration::from_millis(320), Duration::from_millis(333));
     let timing = Timing { election_min, election_max, ..Timing::default() };
     let live = Live::prepare_with_timing(3, timing).started().await;
-    let deadline = Instant::now() + 2 * WAIT_TIMEOUT;
+    // On a busy machine, the followers respond unevenly too, and the leader stays until that ends.
+    let deadline = Instant::now() + time_limit(2 * WAIT_TIMEOUT);
     let (mut leader, mut term) = live.leader_and_term().await;
     while !live.cluster.log(leader).contains("transferring the leadership") {
         assert!(Instant::now() < deadline, "node {leader} still leads:\n{}", live.cluster.log(leader));

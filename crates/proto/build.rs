@@ -18,10 +18,6 @@ const CLIENT_PACKAGE: &str = "palisade.v1";
 const STREAM_ONLY_MESSAGES: [&str; 6] =
     ["ClientFrame", "ServerFrame", "Request", "Response", "Item", "Event"];
 
-/// Calls that an implementation of their service may leave out. So one that was written for an earlier release still compiles.
-const OPTIONAL_RPCS: [&str; 7] =
-    ["Batch", "Poll", "ListRuns", "ListJobs", "CheckSequencer", "ListIncidentDetails", "ObserveHolders"];
-
 /// Fields that contain a secret.
 const SECRET_FIELDS: [&str; 3] = ["key", "access_token", "sequencer"];
 
@@ -48,26 +44,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         }
     }
     builder.compile_fds(descriptors)?;
-    let client_code = out.join(format!("{CLIENT_PACKAGE}.rs"));
-    fs::write(&client_code, with_default_methods(fs::read_to_string(&client_code)?)?)?;
     Ok(())
-}
-
-/// Gives the methods in [`OPTIONAL_RPCS`] a body in the trait of their service. tonic's own option for this would also remove the
-/// types of the streams from the trait.
-fn with_default_methods(mut code: String) -> Result<String, String> {
-    for rpc in OPTIONAL_RPCS {
-        let argument = format!("request: tonic::Request<super::{rpc}Request>,");
-        // The declaration ends with a semicolon. The method of the client has another argument, so it doesn't match.
-        let declaration =
-            code.find(&argument).and_then(|start| Some((start, start + code[start..].find(';')?)));
-        let (start, end) =
-            declaration.ok_or(format!("the generated code doesn't declare the method for {rpc}"))?;
-        let body = format!(" {{ Err(tonic::Status::unimplemented(\"this server has no {rpc}\")) }}");
-        code.replace_range(end..=end, &body);
-        code.insert(start, '_');
-    }
-    Ok(code)
 }
 
 fn client_messages(descriptors: &FileDescriptorSet) -> impl Iterator<Item = &DescriptorProto> {

@@ -8,7 +8,7 @@ use super::{assert_none, manifests, root, texts};
 /// Each crate of this workspace, and the crates that it may depend on outside of its tests. The second list omits the prefix
 /// `palisade-`.
 const ALLOWED: [(&str, &[&str]); 11] = [
-    ("palisade-migrate", &["server", "raft", "proto", "host", "core"]),
+    ("palisade-migrate", &["server", "raft", "host", "core"]),
     ("palisade", &["server", "client", "fence", "proto", "host", "core"]),
     ("palisade-testkit", &["server", "client", "fence", "raft", "proto", "host", "core"]),
     ("palisade-search", &["host", "core"]),

@@ -10,7 +10,6 @@
 
 pub mod access;
 pub mod acquisitions;
-mod aliases;
 mod change;
 pub mod command;
 pub mod event;
@@ -44,6 +43,3 @@ pub mod span;
 pub mod table;
 pub mod token;
 pub mod usage;
-
-#[allow(deprecated, reason = "the modules stay deprecated for their users")]
-pub use aliases::{few, holding};

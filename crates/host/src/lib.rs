@@ -4,7 +4,6 @@
 //! simulate a whole cluster. This crate has the real implementations, and `palisade-testkit` has the simulated ones.
 //! `Host` bundles the three. The storage of a node gets a [`Disk`] in the same way.
 
-mod aliases;
 mod clock;
 mod connections;
 mod cpu_starvation;
@@ -22,7 +21,6 @@ mod process;
 pub mod tls;
 mod transport;
 
-pub use aliases::*;
 pub use clock::{Clock, ManualClock, Moment, SharedClock, SystemClock};
 pub use connections::ConnectionControl;
 pub use cpu_starvation::CpuStarvation;

@@ -5,7 +5,6 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::panic::AssertUnwindSafe;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
@@ -123,8 +122,7 @@ pub struct Incoming {
     connections: mpsc::Receiver<Connection>,
     task: JoinHandle<()>,
     tls: Option<PortTls>,
-    /// A trait object would take `UnwindSafe` from this released type.
-    on_fault: AssertUnwindSafe<Arc<FaultHandler>>,
+    on_fault: Arc<FaultHandler>,
 }
 
 type FaultHandler = dyn Fn(SocketAddr, HandshakeFault, &io::Error) + Send + Sync;
@@ -163,7 +161,7 @@ impl Incoming {
                 }
             }
         });
-        Self { connections, task, tls: None, on_fault: AssertUnwindSafe(Arc::new(|_, _, _| {})) }
+        Self { connections, task, tls: None, on_fault: Arc::new(|_, _, _| {}) }
     }
 
     /// Makes all connections use TLS, unless `tls` is `None`.
@@ -177,7 +175,7 @@ impl Incoming {
         mut self,
         handler: impl Fn(SocketAddr, HandshakeFault, &io::Error) + Send + Sync + 'static,
     ) -> Self {
-        self.on_fault.0 = Arc::new(handler);
+        self.on_fault = Arc::new(handler);
         self
     }
 }

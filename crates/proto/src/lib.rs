@@ -3,9 +3,6 @@
 //!
 //! [`convert`] checks each message when it converts it. The `.proto` files describe the API.
 
-mod aliases;
-#[doc(hidden)]
-pub mod compat;
 pub mod convert;
 pub mod json;
 mod second_copy;
@@ -17,7 +14,6 @@ pub use second_copy::SecondCopy;
 pub mod v1 {
     tonic::include_proto!("palisade.v1");
     include!(concat!(env!("OUT_DIR"), "/debug.rs"));
-    pub use crate::aliases::v1::*;
 }
 
 /// The protocol between nodes.

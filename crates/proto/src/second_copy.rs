@@ -32,7 +32,6 @@ impl SecondCopy {
             | Op::EndSessions(_) => Self::Overwrites,
             Op::Bind(_)
             | Op::OpenSession(_)
-            | Op::ReopenSession(_)
             | Op::KeepAlive(_)
             | Op::Poll(_)
             | Op::CloseSession(_)

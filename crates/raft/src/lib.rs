@@ -45,7 +45,7 @@ mod conformance;
 pub mod testing;
 
 pub use engine::memory::MemoryEngine;
-pub use engine::{Damage, Engine, EngineKind, Identity, copy_log, save_identity};
+pub use engine::{Damage, Engine, EngineKind, Identity, save_identity};
 pub use error::{
     BootstrapError, ConfirmError, IdentifyError, OpenError, ProposeError, ReplicaFailure, StartError, Stopped,
 };

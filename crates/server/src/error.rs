@@ -96,22 +96,13 @@ pub(crate) fn unknown_call(text: String) -> v1::Error {
     ErrorName::UnknownCall.error(text)
 }
 
-/// A bug in this node.
 pub(crate) fn other_cluster() -> v1::Error {
     ErrorName::NoQuorum.error(
         "this node isn't part of the cluster that the header Palisade-Token-Base names; ask another node",
     )
 }
 
-/// A node also gets this error from an older leader that doesn't know the operation. So its text must not change.
-pub(crate) fn no_operation() -> v1::Error {
-    bad_argument("the request has no operation")
-}
-
-pub(crate) fn leader_too_old() -> v1::Error {
-    unknown_call("the leader is too old for this client; upgrade the nodes first".to_owned())
-}
-
+/// A bug in this node.
 pub(crate) fn internal(text: &str) -> v1::Error {
     ErrorName::Internal.error(text)
 }

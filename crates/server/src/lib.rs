@@ -28,7 +28,7 @@ mod tasks;
 mod watches;
 
 #[doc(hidden)]
-pub use api::{compat::session_key, decoders};
+pub use api::decoders;
 pub use config::timing::Timing;
 pub use config::{ApiLimits, InitialMember, KeySource, RejectionLimits, ServerConfig, Storage, WatchLimits};
 pub use coordinator::{BackupSource, backup_page, hash_key};
@@ -37,7 +37,7 @@ pub use monitoring::metrics::Metrics;
 pub use node::Node;
 pub use node::error::NodeError;
 pub use node::restart::keep_running;
-pub use node::storage::{NodeStorage, change_engine, read_stopped_node};
+pub use node::storage::{NodeStorage, read_stopped_node};
 pub use security::keys::{ClusterKey, KeyError, RotationStep, TokenClaims};
 pub use tasks::Failure;
 

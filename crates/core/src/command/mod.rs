@@ -38,7 +38,6 @@ pub use self::holder::{
 };
 pub use self::restore::{BackupItem, ItemName, ItemValue, JobPart, JobState, Restore};
 
-pub use crate::aliases::command::*;
 
 /// One entry of the log. The codec writes a format version before it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -113,8 +112,8 @@ pub enum Command {
     Restore(Restore),
     /// Stores the statistics of accepted and rejected writes that resources have reported. Proposed by the leader.
     RecordReports(RecordReports),
-    /// Like `OpenSession`, but it also accepts a retired key. Only for clients that name the ID of their session in each request,
-    /// so that a delayed request can't reach the new session. Needs [`ClusterVersion::REOPENS_SESSIONS`].
+    /// Like `OpenSession`, but it also accepts a retired key. No node proposes it, but stored logs contain it. Needs
+    /// [`ClusterVersion::REOPENS_SESSIONS`].
     ReopenSession(OpenSession),
 }
 

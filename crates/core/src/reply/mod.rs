@@ -21,7 +21,6 @@ use crate::mode::Mode;
 use crate::payload::Payload;
 use crate::token::Token;
 
-pub use crate::aliases::reply::*;
 
 /// The result of one command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -18,10 +18,12 @@ use palisade_core::limits::Limits;
 use palisade_core::lock::DelayRule;
 use palisade_core::table::{ClusterIdentity, Header, LockTable, TableContents, Ticks};
 use palisade_core::token::TokenBase;
-use palisade_proto::compat::MIGRATED_TOKEN_BASE;
 
 use self::values::Convert;
 pub(crate) use self::values::visible;
+
+/// The token base of a migrated cluster. The first release had a base of 0, which today means "unknown".
+const MIGRATED_TOKEN_BASE: u64 = 1;
 
 /// The new log starts at a multiple of this number, and at least this far after the old one. So new tokens are higher even if the
 /// old cluster has granted some more after its directories were copied.

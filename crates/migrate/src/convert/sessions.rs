@@ -12,7 +12,7 @@ use palisade_core::session::{
     Session,
 };
 use palisade_core::table::{EndedSession, TableContents};
-use palisade_server::{hash_key, session_key};
+use palisade_server::hash_key;
 use sha2::{Digest, Sha256};
 
 use super::values::{Convert, convert, entries};
@@ -23,7 +23,8 @@ convert! {
     old::session::Session => Session: |session| {
         let acquisitions = session.acquisitions.iter().map(|(number, it)| Ok((number.convert()?, it.convert()?)));
         Session {
-            key: hash_key(&session_key(&session.secret.0)).map_err(|error| anyhow!(error.message))?,
+            // The first release stored only the SHA-256 of the secret, so the key can come from nothing else.
+            key: hash_key(&base16ct::lower::encode_string(&session.secret.0)).map_err(|error| anyhow!(error.message))?,
             key_is_retired: false,
             principal: Principal::root(),
             client: session.client.convert()?,

@@ -7,7 +7,7 @@ use palisade_core::mode::Mode;
 use palisade_core::payload::Payload;
 use palisade_core::reply::EndReason;
 use palisade_core::token::Token;
-use palisade_proto::compat::MIGRATED_TOKEN_BASE;
+use super::MIGRATED_TOKEN_BASE;
 
 /// An old type that has a successor.
 pub(super) trait Convert {

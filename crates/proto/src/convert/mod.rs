@@ -31,4 +31,3 @@ pub mod watch;
 
 pub use self::error::{BadArgument, ErrorName, error_code};
 
-pub use crate::aliases::convert::*;

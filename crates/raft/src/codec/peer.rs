@@ -13,7 +13,7 @@ use super::{DecodeError, FIRST_VERSION, decode, encode, get_u32, strip_version};
 use crate::engine::LogPoint;
 use crate::types::AppendRequest;
 
-/// Maximum size of a message. The largest ones are requests to append entries from earlier releases, with about 1 MiB.
+/// Maximum size of a message.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 8 << 20;
 /// Maximum size of the entries in one request, unless the first entry alone is larger. Only a response shows the leader that a
 /// slow link makes progress, so a request must be small enough to pass within `Timeouts::stalled`.

@@ -12,7 +12,6 @@
 //! share three modules: `threaded` implements `Engine` for them, `flusher` runs the thread that writes, and `flushed`
 //! detects a log that has lost its end.
 
-mod copy;
 mod flushed;
 mod flusher;
 mod kind;
@@ -34,7 +33,6 @@ use palisade_core::token::TokenBase;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{oneshot, watch};
 
-pub use self::copy::copy_log;
 pub use self::kind::EngineKind;
 pub(crate) use self::room::is_full;
 pub use self::segments::open_segments_on;

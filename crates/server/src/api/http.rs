@@ -29,16 +29,15 @@ use crate::node_state::Authenticated;
 
 /// Resources may cache the public keys for this time, in seconds.
 const KEYS_MAX_AGE_S: u32 = 300;
-pub(super) const PROBLEM: HeaderValue = HeaderValue::from_static("application/problem+json");
+const PROBLEM: HeaderValue = HeaderValue::from_static("application/problem+json");
 
-/// All paths of the client port. `add_calls` can add further calls, which get the same checks as the operations.
-pub(crate) fn routes(grpc: Routes, api: &Api, add_calls: fn(Routes, &Api) -> Routes) -> Routes {
+/// All paths of the client port.
+pub(crate) fn routes(grpc: Routes, api: &Api) -> Routes {
     let calls = Routes::new()
         .route("/v1/watch", get(sse::watch))
         .route("/v1/{operation}", any(route_call))
         .merge(kubernetes::routes())
         .with_state(api.clone());
-    let calls = add_calls(calls, api);
     let all_checks = async |api: State<Api>, request: Request, next: Next| {
         with_checks(&api, request, |request| next.run(request)).await
     };
@@ -142,7 +141,7 @@ async fn not_found(request: Request) -> Response {
     problem(&unknown_call(request.method(), request.uri().path()))
 }
 
-pub(super) fn unknown_call(method: &Method, path: &str) -> v1::Error {
+fn unknown_call(method: &Method, path: &str) -> v1::Error {
     error::unknown_call(format!(
         "there is no {method} {path}; see docs/reference/api.md for the list of operations"
     ))
@@ -210,15 +209,6 @@ async fn read_call(
     }
 }
 
-pub(super) async fn read_body(
-    api: &Api,
-    headers: &HeaderMap,
-    body: Body,
-) -> Result<axum::body::Bytes, v1::Error> {
-    check_json(headers)?;
-    input::read_body(api, headers, body).await
-}
-
 fn check_json(headers: &HeaderMap) -> Result<(), v1::Error> {
     if !input::media_type(headers).eq_ignore_ascii_case("application/json") {
         return Err(error::bad_argument(
@@ -232,10 +222,7 @@ fn check_json(headers: &HeaderMap) -> Result<(), v1::Error> {
 pub(super) fn problem(error: &v1::Error) -> Response {
     let (_, status) = error_code(&error.name);
     let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    let mut response = document(status, PROBLEM, &proto_json::problem(error));
-    // A layer around the routes can write the error in another form.
-    response.extensions_mut().insert(error.clone());
-    add_error_headers(response, error.retry_after_ms)
+    add_error_headers(document(status, PROBLEM, &proto_json::problem(error)), error.retry_after_ms)
 }
 
 /// Returns the kind of limit that a request with this path counts against.

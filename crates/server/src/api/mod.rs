@@ -11,7 +11,6 @@
 mod authenticate;
 mod batch;
 mod call;
-pub(crate) mod compat;
 mod console;
 pub mod decoders;
 mod document;

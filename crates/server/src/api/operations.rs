@@ -64,10 +64,6 @@ operations! {
             access: To(Verb::Acquire, NewSession), load: NewWork, limit: Calls, stalled: Refused, large_read: false, frequent: true,
             run: call.open_session(m),
         }
-        reopen_session: ReopenSession(call, m: OpenSessionRequest) {
-            access: To(Verb::Acquire, NewSession), load: NewWork, limit: Calls, stalled: Refused, large_read: false,
-            run: call.reopen_session(m),
-        }
         keep_alive: KeepAlive(call, m: KeepAliveRequest) -> KeepAliveResponse {
             access: Session(&m.key), load: Always, limit: Keepalives, stalled: Accepted, large_read: false, frequent: true,
             run: call.keep_alive(m),

@@ -39,7 +39,7 @@ pub(super) async fn poll(
     check_wait(request.wait_ms)?;
     let is_report = Coordinator::costly_pause_in(&request).is_some();
     let response = if request.wait_ms == 0 || wait_for_news(api, caller, &request).await? || is_report {
-        ask_leader(api, caller, request).await?
+        api.call(caller, request).await?
     } else {
         v1::PollResponse { index: request.after, ..v1::PollResponse::default() }
     };
@@ -61,15 +61,6 @@ pub(super) fn check_leader(api: &Api, leader_seen: &mut Instant) -> Result<(), v
         return Err(no_leader_error(&api.state));
     }
     Ok(())
-}
-
-pub(super) async fn ask_leader(
-    api: &Api,
-    caller: &Caller,
-    request: v1::PollRequest,
-) -> Result<v1::PollResponse, v1::Error> {
-    let response = api.call(caller, request).await;
-    response.map_err(|error| if error == error::no_operation() { error::leader_too_old() } else { error })
 }
 
 /// Returns false if the wait has ended without news.

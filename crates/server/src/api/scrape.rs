@@ -1,8 +1,7 @@
 //! Serves `/metrics`, in the OpenMetrics format or in Prometheus's classic text format.
 
-use axum::body::{Body, to_bytes};
-use axum::extract::{Request, State};
-use axum::http::{Extensions, HeaderMap, HeaderValue, StatusCode, header};
+use axum::extract::State;
+use axum::http::{Extensions, HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 
 use super::Api;
@@ -11,7 +10,7 @@ use crate::node_state::Authenticated;
 
 const CLASSIC_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-pub(super) async fn show_metrics(State(api): State<Api>, extensions: Extensions) -> Response {
+pub(super) async fn show_metrics(State(api): State<Api>, extensions: Extensions, headers: HeaderMap) -> Response {
     // Callers at the port for metrics have no credential.
     let rights = extensions.get::<Authenticated>().map(|known| api.state.rights_of(&known.caller));
     api.count_problems().await;
@@ -30,29 +29,13 @@ pub(super) async fn show_metrics(State(api): State<Api>, extensions: Extensions)
         streams,
         watches,
     );
-    ([(header::CONTENT_TYPE, CONTENT_TYPE), (header::VARY, "accept")], process + &text).into_response()
+    let page = process + &text;
+    let (content_type, page) =
+        if prefers_classic(&headers) { (CLASSIC_TYPE, classic(&page)) } else { (CONTENT_TYPE, page) };
+    ([(header::CONTENT_TYPE, content_type), (header::VARY, "accept")], page).into_response()
 }
 
-/// Converts the page that `serve` returns if the scraper prefers the classic format.
-pub(super) async fn negotiate<F: Future<Output = Response>>(
-    request: Request,
-    serve: impl FnOnce(Request) -> F,
-) -> Response {
-    let is_classic = prefers_classic(request.headers());
-    let response = serve(request).await;
-    if !is_classic || response.status() != StatusCode::OK {
-        return response;
-    }
-    let (mut head, body) = response.into_parts();
-    let Ok(bytes) = to_bytes(body, usize::MAX).await else {
-        return StatusCode::INTERNAL_SERVER_ERROR.into_response();
-    };
-    head.headers.remove(header::CONTENT_LENGTH);
-    head.headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(CLASSIC_TYPE));
-    Response::from_parts(head, Body::from(classic(&String::from_utf8_lossy(&bytes))))
-}
-
-/// Returns whether `Accept` ranks `text/plain` above OpenMetrics. `*/*` alone gets OpenMetrics, as it did from every release.
+/// Returns whether `Accept` ranks `text/plain` above OpenMetrics. `*/*` alone gets OpenMetrics.
 fn prefers_classic(headers: &HeaderMap) -> bool {
     let values = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let ranges: Vec<_> = values.flat_map(|value| value.split(',')).map(media_range).collect();
@@ -96,6 +79,8 @@ fn classic(open_metrics: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use axum::http::HeaderValue;
+
     use super::*;
 
     #[test]

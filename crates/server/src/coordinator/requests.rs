@@ -80,7 +80,7 @@ impl Coordinator {
             return None;
         }
         let call = Call { coordinator: self, stream, tag, session, received };
-        let checked = op.ok_or_else(error::no_operation).and_then(|op| {
+        let checked = op.ok_or_else(|| error::bad_argument("the request has no operation")).and_then(|op| {
             let lookup = call.check_request(&op)?;
             Ok((op, lookup))
         });
@@ -131,27 +131,13 @@ impl Call<'_> {
     }
 
     pub(crate) fn open_session(&self, open: &v1::OpenSessionRequest) -> Option<Proposal> {
-        self.open_with(open, Command::OpenSession)
-    }
-
-    /// Like `open_session`, but it also accepts a retired key, as soon as all nodes know that command.
-    pub(crate) fn reopen_session(&self, open: &v1::OpenSessionRequest) -> Option<Proposal> {
-        let is_known = self
-            .coordinator
-            .state
-            .replica
-            .read(|table| table.header().version >= ClusterVersion::REOPENS_SESSIONS);
-        self.open_with(open, if is_known { Command::ReopenSession } else { Command::OpenSession })
-    }
-
-    fn open_with(&self, open: &v1::OpenSessionRequest, kind: fn(OpenSession) -> Command) -> Option<Proposal> {
         let opening = hash_key(&open.key).and_then(|key| Ok((key, convert::session::open_session(open)?)));
         let (key, (ttl, client)) = match opening {
             Ok(opening) => opening,
             Err(error) => return self.fail(error),
         };
         let command = OpenSession { key, principal: self.principal(), client, ttl };
-        self.command(Ok(kind(command)), convert::session::reply)
+        self.command(Ok(Command::OpenSession(command)), convert::session::reply)
     }
 
     pub(crate) fn close_session(

@@ -26,9 +26,7 @@ pub(super) fn check(
             own.voters.len() == 1 && other.has_majority && other.voters.contains(&own.peer_address);
         return if is_mistake { Err(JoinError::SecondCluster { peer }) } else { Ok(()) };
     }
-    // Earlier releases send only their initial members.
-    let listed = other.members.iter().filter_map(|member| Some(member.split_once('=')?.1.to_owned()));
-    let voters = if other.voters.is_empty() { listed.collect() } else { other.voters.clone() };
+    let voters = &other.voters;
     let has_taken_majority =
         own.voters.iter().filter(|voter| voters.contains(voter)).count() * 2 > own.voters.len();
     // A machine that was removed from the cluster may have bootstrapped a new one by mistake, so only members count.

@@ -20,7 +20,7 @@ use super::{FailureSender, Node};
 use crate::api::entrance::Entrance;
 use crate::api::grpc_health::GrpcHealth;
 use crate::api::port::{self, Protection, wrong_port};
-use crate::api::{Api, compat, http};
+use crate::api::{Api, http};
 use crate::monitoring::handshakes::{HandshakeLog, Port};
 use crate::relay::forward::RelayService;
 use crate::tasks::{Failure, readiness};
@@ -75,10 +75,10 @@ impl Node {
         let health = tonic_health::server::HealthReporter::new();
         let grpc = api.grpc().map_err(|why| NodeError::Descriptors(why.to_string()))?;
         let grpc = grpc.add_service(GrpcHealth::server(health.clone())).into_axum_router();
-        let routes = http::routes(grpc, &api, compat::add_calls);
+        let routes = http::routes(grpc, &api);
         let protection =
             Protection::new(&self.state, self.client_address, http::error_format, http::classify);
-        let routes = compat::adapt(protection.clone().add_to(routes)).with_state(());
+        let routes = protection.clone().add_to(routes).with_state(());
         let request_thread = self.io_threads.is_some().then(Handle::current);
         let entrance = Arc::new(Entrance { api: api.clone(), protection, routes, request_thread });
         let (io, listener) = match &self.io_threads {
@@ -109,7 +109,7 @@ impl Node {
             self.watches.clone(),
         ));
         let protection = Protection::new(&self.state, address, http::error_format, http::classify);
-        let routes = compat::adapt(protection.add_to(routes)).layer(from_fn(wrong_port::at_metrics_port));
+        let routes = protection.add_to(routes).layer(from_fn(wrong_port::at_metrics_port));
         let server = palisade_host::server_for_clients(CLIENT_KEEPALIVE)
             .add_routes(routes.into())
             .serve_with_incoming_shutdown(

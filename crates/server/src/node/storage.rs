@@ -1,6 +1,6 @@
 //! Opens the storage of a node: its data directory with the log and the snapshots, and its identity.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, File};
 use std::io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,7 +12,6 @@ use palisade_host::Host;
 use palisade_raft::{
     Engine, EngineKind, FileSnapshots, Identity, MemoryEngine, MemorySnapshots, OpenError, SnapshotStore,
 };
-use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use super::error::NodeError;
 use crate::config::{ServerConfig, Storage};
@@ -45,7 +44,6 @@ impl NodeStorage {
                     return Err(NodeError::StateDiffered { path: directory.clone(), error });
                 }
                 make_directory(directory)?;
-                let _opening = lock_directory(directory)?;
                 let engine = open_log(directory, *engine)?;
                 let snapshots = Arc::new(FileSnapshots::open(&directory.join("snapshots"))?);
                 Ok(Self { engine, snapshots })
@@ -67,44 +65,6 @@ pub fn read_stopped_node(directory: &Path) -> Result<Option<LockTable>, OpenErro
         .and_then(|snapshots| palisade_raft::replay(&*engine, &snapshots));
     engine.close();
     Ok(Some(table?).filter(|table| table.header().identity.is_some()))
-}
-
-/// Stores the log of a stopped node with another engine. Returns the earlier engine and the number of entries, which is 0 if
-/// nothing had to change. `None` means that the directory has no log. This blocks.
-///
-/// The two logs swap their names in one step, so the directory has a whole log at all times.
-pub fn change_engine(directory: &Path, to: EngineKind) -> Result<Option<(EngineKind, u64)>, NodeError> {
-    let (log, copy) = (directory.join("log"), directory.join("log.new"));
-    let Some(from) = EngineKind::of(&log)? else { return Ok(None) };
-    if from == to {
-        return Ok(Some((from, 0)));
-    }
-    let failed = |source| NodeError::Io { path: copy.clone(), source };
-    let locked = lock_directory(directory)?;
-    let source = from.open(&log)?;
-    if copy.exists() {
-        fs::remove_dir_all(&copy).map_err(failed)?;
-    }
-    let entries = palisade_raft::copy_log(&*source, || to.open(&copy));
-    source.close();
-    let entries = entries?;
-    renameat_with(CWD, &log, CWD, &copy, RenameFlags::EXCHANGE).map_err(|errno| failed(errno.into()))?;
-    locked.sync_all().and_then(|()| fs::remove_dir_all(&copy)).map_err(failed)?;
-    Ok(Some((from, entries)))
-}
-
-/// Keeps a node from opening its log while `change_engine` replaces it. The lock lasts until the file is dropped.
-fn lock_directory(directory: &Path) -> Result<File, NodeError> {
-    let failed = |source| NodeError::Io { path: directory.to_owned(), source };
-    let file = File::open(directory).map_err(failed)?;
-    match file.try_lock() {
-        Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => {
-            let why = "another process opens or converts its log".to_owned();
-            Err(OpenError::InUse { path: directory.to_owned(), why }.into())
-        }
-        Err(TryLockError::Error(source)) => Err(failed(source)),
-    }
 }
 
 /// Writes the marker file that keeps a node from starting again after its lock table has differed. Otherwise a supervisor would

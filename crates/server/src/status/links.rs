@@ -11,7 +11,7 @@ use palisade_proto::raft::v1::relay_client::RelayClient;
 use palisade_raft::PeerNode;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::transport::Channel;
-use tonic::{Code, Request};
+use tonic::Request;
 
 use crate::monitoring::vitals::Links;
 use crate::node_state::NodeState;
@@ -97,9 +97,6 @@ pub(crate) async fn echo(
     let mut request = Request::new(Padding { bytes: vec![0; bytes].into() });
     state.replica.credentials().stamp(request.metadata_mut(), id);
     let wait = state.replica.stretch(if open.is_some() { RESPONSE_WAIT } else { CONNECT_WAIT });
-    match timeout(wait, RelayClient::new(channel.clone()).echo(request)).await.ok()? {
-        // Earlier releases don't have the call.
-        Err(status) if status.code() != Code::Unimplemented => None,
-        Ok(_) | Err(_) => Some(channel),
-    }
+    timeout(wait, RelayClient::new(channel.clone()).echo(request)).await.ok()?.ok()?;
+    Some(channel)
 }

@@ -21,7 +21,7 @@ pub(super) use self::limits::read_body;
 use self::request::{Batch, Sent};
 use super::call::OpenedLease;
 use super::internal::{InternalStream, OnNewLeader, RESPONSE_WAIT};
-use super::{Api, poll};
+use super::Api;
 use crate::coordinator::operation::Limit;
 use crate::{error, stream};
 
@@ -70,16 +70,8 @@ async fn send(
 
 /// Opens the session or renews it.
 async fn open(api: &Api, caller: &Caller, request: &Batch) -> Result<OpenedLease, v1::Error> {
-    let key = &request.key;
-    let open =
-        v1::OpenSessionRequest { key: key.clone(), ttl_ms: request.ttl_ms, client: request.client.clone() };
-    let opened = api.open_or_renew(caller, open).await?;
-    if !api.router.leader().is_self {
-        // An older leader would grant the locks, but the client couldn't renew them.
-        let poll = v1::PollRequest { key: key.clone(), after: u64::MAX, wait_ms: 1, ..Default::default() };
-        poll::ask_leader(api, caller, poll).await?;
-    }
-    Ok(opened)
+    let (key, client) = (request.key.clone(), request.client.clone());
+    api.open_or_renew(caller, v1::OpenSessionRequest { key, ttl_ms: request.ttl_ms, client }).await
 }
 
 /// Sends the requests to the leader as one frame, and waits for all their results. The tag of each is its position.

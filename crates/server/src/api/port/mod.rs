@@ -67,10 +67,6 @@ pub(crate) fn trust_peer<B>(request: http::Request<B>) -> http::Request<B> {
     request
 }
 
-/// An extension of a request: it counts against the same limit as a request with this path.
-#[derive(Clone, Copy)]
-pub(crate) struct CountAs(pub(crate) &'static str);
-
 /// Returns the function that writes an error in the protocol of a request.
 pub(crate) type ErrorFormat = fn(&Request) -> fn(v1::Error) -> Response;
 
@@ -116,8 +112,7 @@ impl Protection {
             return StatusCode::INTERNAL_SERVER_ERROR.into_response();
         };
         remote.connection.note_request();
-        let path = request.extensions().get().map_or(request.uri().path(), |CountAs(path)| path);
-        let counted = (self.classify)(path);
+        let counted = (self.classify)(request.uri().path());
         let exchange = Exchange::new(remote.connection.clone(), counted, self.strangers.clone());
         late_body::discard_when_dropped(&mut request);
         let body_watch = BodyWatch::start(&mut request);

@@ -5,9 +5,6 @@ use palisade_proto::v1::Problem;
 use super::machines::{disk_space, log_damaged, snapshot_failed};
 use super::{Code, Member, Survey};
 
-/// Earlier releases don't report how much free disk space their log needs. This is the value of their default engine.
-const UNREPORTED_FREE_BYTES_MIN: u64 = 8 << 20;
-
 impl Survey {
     pub(super) fn election_problems(&self) -> Vec<Problem> {
         if self.is_local {
@@ -36,7 +33,7 @@ impl Survey {
     /// The files of the log are created in advance, so a voter with a full disk stays ready until they are used up. It can use a
     /// file again only after a snapshot.
     fn runs_out_of_room(&self, voter: &Member) -> Option<Problem> {
-        let needed = voter.report.disk_free_bytes_min.unwrap_or(UNREPORTED_FREE_BYTES_MIN);
+        let needed = voter.report.disk_free_bytes_min();
         let is_full = voter.report.disk_free_bytes.is_some_and(|free| free < needed);
         let problem = disk_space(voter)
             .filter(|_| is_full)

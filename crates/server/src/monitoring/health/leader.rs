@@ -12,11 +12,7 @@ impl Survey {
     pub(crate) fn depose_former_leaders(&mut self) {
         let mut leaders: Vec<_> =
             self.members.iter_mut().filter(|member| member.node.role() == Role::Leader).collect();
-        // Earlier releases don't report their term.
-        let has_terms = leaders.iter().all(|leader| leader.report.term > 0);
-        leaders.sort_by_key(|leader| {
-            (has_terms.then_some(leader.report.term), !leader.lacks_quorum(), leader.node.committed)
-        });
+        leaders.sort_by_key(|leader| leader.report.term);
         leaders.pop();
         for former in leaders {
             (former.node.role, former.node.ready) = (Role::Follower.into(), false);
@@ -32,11 +28,8 @@ impl Survey {
     pub(crate) fn leader_and_term(&self, routed: &v1::Leader) -> (String, u64) {
         let term = self.members.iter().map(|member| member.report.term).max().unwrap_or_default();
         let has_responded = self.reachable().any(|member| member.node.id == routed.node);
-        // A term of 0 is unknown.
-        let is_current = |leader: &&Member| leader.report.term == 0 || leader.report.term >= routed.term;
-        match self.leader().filter(is_current) {
+        match self.leader().filter(|leader| leader.report.term >= routed.term) {
             Some(leader) if leader.lacks_quorum() => (String::new(), term),
-            Some(leader) if leader.report.term == 0 => (leader.node.name.clone(), term),
             Some(leader) => (leader.node.name.clone(), leader.report.term),
             None if self.reaches_leader && !has_responded && routed.term >= term => {
                 (routed.name.clone(), routed.term)

@@ -31,9 +31,9 @@ pub(crate) use self::links::{ADVERTISE_REACHABLE, LISTEN_BEYOND_LOOPBACK};
 use crate::config::timing::Timing;
 use crate::monitoring::vitals::Obstacle;
 
-/// Why a node isn't ready if it has no leader, or is a leader without a majority. Nodes of all releases send this text.
+/// Why a node isn't ready if it has no leader, or is a leader without a majority. Peers compare this text.
 pub(crate) const WITHOUT_QUORUM: &str = "reaches no leader with a quorum";
-/// Why a node isn't ready if it stores no entries. Nodes of earlier releases send the same texts.
+/// Why a node isn't ready if it stores no entries. Peers compare these texts.
 pub(crate) const WAITS_FOR_DISK: &str = "waits for its disk";
 pub(crate) const WAITS_FOR_ROOM: &str = "waits for room on its full disk";
 

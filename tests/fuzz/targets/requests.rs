@@ -129,11 +129,11 @@ fn record(report: rejections::Report) -> Option<Command> {
 
 fn check_other(operation: &str, request: Request) -> Accepted {
     match operation {
-        "batch" => request.parse::<v1::JsonBatchRequest>().map(drop),
+        "batch" => request.parse::<v1::BatchRequest>().map(drop),
         "observe_holders" => request.parse::<v1::ObserveHoldersRequest>().map(drop),
         "lock" => request.parse::<v1::LockRequest>().map(drop),
         "poll" => request.parse::<v1::PollRequest>().map(drop),
-        "check" => request.convert(|m| sequencer::check(m, 16)).map(drop),
+        "check" => request.convert(|m: &v1::CheckRequest| sequencer::claims(&m.items, 16)).map(drop),
         "get_sequencer" => request.convert(|m| lock::get_sequencer(SessionId(5), m)).map(drop),
         "watch" => request.convert(watch::watch).map(drop),
         "watch_floors" => request.convert(floor::watch_floors).map(drop),

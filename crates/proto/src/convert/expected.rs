@@ -1,48 +1,23 @@
 //! Compares a hold with what the caller of a check expects of it, such as its lock, slot and mode.
-//!
-//! The API has three forms of an item. `HttpCheckItem` has the fields of all, so the other two are converted to it.
 
 use palisade_core::ids::LockName;
 use palisade_core::sequencer::Sequencer;
 use palisade_core::sequencer_text;
 use palisade_core::table::ClaimedHold;
 
-use super::sequencer::{Claim, check_count, check_item, presented, refused};
+use super::sequencer::{Claim, claim, presented, refused};
 use super::{BadArgument, common};
 use crate::v1::check_result::State;
-use crate::v1::{self, HttpCheckItem};
-
-/// Returns whether an item has the details of a grant in place of a sequencer. An item with neither comes from a resource whose
-/// caller sent no sequencer.
-pub fn is_unsigned(item: &HttpCheckItem) -> bool {
-    item.sequencer.is_empty() && (item.token != 0 || item.session != 0 || item.number != 0)
-}
-
-/// Returns what each item claims. There must be between 1 and `max` items.
-pub fn claims(items: &[HttpCheckItem], max: usize) -> Result<Vec<Claim>, BadArgument> {
-    check_count(items.len(), max)?;
-    items.iter().map(claim).collect()
-}
-
-fn claim(item: &HttpCheckItem) -> Result<Claim, BadArgument> {
-    common::mode_from(item.mode)?;
-    if !item.sequencer.is_empty() || is_unsigned(item) {
-        return Ok(check_item(&item.clone().into())?.claim);
-    }
-    if !item.lock.is_empty() {
-        LockName::new(&item.lock)?;
-    }
-    Ok(Claim::Sequencer(String::new()))
-}
+use crate::v1::{self, CheckItem};
 
 /// Returns the result for a hold that differs from a field that is set in `item`, or `None` if all match.
-pub fn mismatch(item: &HttpCheckItem, hold: &ClaimedHold, grant_index: u64) -> Option<v1::CheckResult> {
+pub fn mismatch(item: &CheckItem, hold: &ClaimedHold, grant_index: u64) -> Option<v1::CheckResult> {
     let difference = different_place(item, hold).or_else(|| different_grant(item, hold, grant_index))?;
     let result = refused(State::WrongLock, format!("the sequencer is for {difference}; reject the request"));
     Some(v1::CheckResult { lock: hold.lock.as_str().to_owned(), ..result })
 }
 
-fn different_place(item: &HttpCheckItem, hold: &ClaimedHold) -> Option<String> {
+fn different_place(item: &CheckItem, hold: &ClaimedHold) -> Option<String> {
     let slot = hold.slot.0;
     let mode = i32::from(common::mode(hold.mode));
     if !item.lock.is_empty() && item.lock != hold.lock.as_str() {
@@ -58,7 +33,7 @@ fn different_place(item: &HttpCheckItem, hold: &ClaimedHold) -> Option<String> {
         .then(|| format!("{} mode, not for {} mode", common::mode_word(mode), common::mode_word(item.mode)))
 }
 
-fn different_grant(item: &HttpCheckItem, hold: &ClaimedHold, grant_index: u64) -> Option<String> {
+fn different_grant(item: &CheckItem, hold: &ClaimedHold, grant_index: u64) -> Option<String> {
     let numbers = [
         ("token", hold.token.get(), item.token),
         ("session", hold.acquisition.session.0, item.session),
@@ -70,9 +45,9 @@ fn different_grant(item: &HttpCheckItem, hold: &ClaimedHold, grant_index: u64) -
     Some(format!("{name} {actual}, not for {name} {expected}"))
 }
 
-/// Applies [`mismatch`] to the leader's result for an item. The leader gets a `CheckItem`, which has neither a capacity nor
-/// slot 0. And a leader of an earlier release compares only the lock.
-pub fn enforce(item: &HttpCheckItem, result: v1::CheckResult) -> v1::CheckResult {
+/// Applies [`mismatch`] to a node's result for an item. During a rolling upgrade, that node can run 0.5.0, which ignores the
+/// capacity and slot 0 in a forwarded item.
+pub fn enforce(item: &CheckItem, result: v1::CheckResult) -> v1::CheckResult {
     // Without a token, the leader has already refused the item. Otherwise it has verified the signature.
     if result.token == 0 || is_confirmed_by(item, &result) {
         return result;
@@ -84,9 +59,8 @@ pub fn enforce(item: &HttpCheckItem, result: v1::CheckResult) -> v1::CheckResult
 }
 
 /// Returns whether the result already shows that all fields match, which saves parsing the sequencer.
-fn is_confirmed_by(item: &HttpCheckItem, result: &v1::CheckResult) -> bool {
-    let HttpCheckItem { sequencer: _, lock, slot, mode, token, session, number, grant_index, capacity } =
-        item;
+fn is_confirmed_by(item: &CheckItem, result: &v1::CheckResult) -> bool {
+    let CheckItem { lock, slot, mode, token, session, number, grant_index, capacity, .. } = item;
     (lock.is_empty() || *lock == result.lock)
         && slot.is_none_or(|slot| slot == result.slot)
         && (*capacity == 0 || result.slot < *capacity)
@@ -96,7 +70,7 @@ fn is_confirmed_by(item: &HttpCheckItem, result: &v1::CheckResult) -> bool {
 }
 
 /// Returns the hold of an item and its grant index, without verifying a signature.
-fn claimed_hold(item: &HttpCheckItem) -> Option<(ClaimedHold, u64)> {
+fn claimed_hold(item: &CheckItem) -> Option<(ClaimedHold, u64)> {
     match claim(item).ok()? {
         Claim::Plain { presented, grant_index } => Some((presented, grant_index)),
         Claim::Sequencer(text) => {
@@ -107,22 +81,8 @@ fn claimed_hold(item: &HttpCheckItem) -> Option<(ClaimedHold, u64)> {
     }
 }
 
-impl From<v1::CheckRequest> for v1::HttpCheckRequest {
-    fn from(request: v1::CheckRequest) -> Self {
-        Self { items: request.items.into_iter().map(Into::into).collect() }
-    }
-}
-
-impl From<v1::CheckItem> for HttpCheckItem {
-    fn from(item: v1::CheckItem) -> Self {
-        let v1::CheckItem { sequencer, lock, slot, mode, token, session, number, grant_index } = item;
-        let slot = (slot != 0).then_some(slot);
-        Self { sequencer, lock, slot, mode, token, session, number, grant_index, capacity: 0 }
-    }
-}
-
 /// Fails for a field that is set, but empty. It probably comes from a missing value, and an item wouldn't compare it.
-impl TryFrom<v1::CheckSequencerRequest> for HttpCheckItem {
+impl TryFrom<v1::CheckSequencerRequest> for CheckItem {
     type Error = BadArgument;
 
     fn try_from(request: v1::CheckSequencerRequest) -> Result<Self, BadArgument> {
@@ -139,13 +99,5 @@ impl TryFrom<v1::CheckSequencerRequest> for HttpCheckItem {
         let token = token.filter(|_| !sequencer.is_empty()).unwrap_or(0);
         let lock = lock.unwrap_or_default();
         Ok(Self { sequencer, lock, slot, mode, token, capacity: capacity.unwrap_or(0), ..Self::default() })
-    }
-}
-
-/// This loses the capacity and slot 0, so pass the result of the item to [`enforce`].
-impl From<HttpCheckItem> for v1::CheckItem {
-    fn from(item: HttpCheckItem) -> Self {
-        let HttpCheckItem { sequencer, lock, slot, mode, token, session, number, grant_index, .. } = item;
-        Self { sequencer, lock, slot: slot.unwrap_or(0), mode, token, session, number, grant_index }
     }
 }

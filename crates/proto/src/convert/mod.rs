@@ -15,7 +15,6 @@ pub mod admin;
 pub mod backup;
 mod backup_jobs;
 mod bad_argument;
-mod batch;
 pub mod common;
 pub mod error;
 pub mod expected;

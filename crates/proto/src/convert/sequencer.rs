@@ -14,14 +14,6 @@ use palisade_core::token::TokenBase;
 use super::{BadArgument, common};
 use crate::v1;
 
-/// An item of a check request.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Check {
-    pub claim: Claim,
-    /// The lock that the resource expects, if the request names it.
-    pub expected: Option<LockName>,
-}
-
 /// A client's statement that it holds a lock. This is unrelated to a claim that raises a high-water mark.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Claim {
@@ -53,51 +45,40 @@ impl fmt::Debug for Claim {
     }
 }
 
-/// Converts a request, which must have between 1 and `max` items.
-pub fn check(message: &v1::CheckRequest, max: usize) -> Result<Vec<Check>, BadArgument> {
-    check_count(message.items.len(), max)?;
-    message.items.iter().map(check_item).collect()
-}
-
-pub(super) fn check_count(items: usize, max: usize) -> Result<(), BadArgument> {
-    if items == 0 || items > max {
-        let limit = u64::try_from(max).unwrap_or(u64::MAX);
-        return Err(BadArgument::out_of_range(
-            format!("a check must have 1 to {max} items, but has {items}"),
-            limit,
-        ));
+/// Returns what each item claims. There must be between 1 and `max` items.
+pub fn claims(items: &[v1::CheckItem], max: usize) -> Result<Vec<Claim>, BadArgument> {
+    if items.is_empty() || items.len() > max {
+        let text = format!("a check must have 1 to {max} items, but has {}", items.len());
+        return Err(BadArgument::out_of_range(text, max as u64));
     }
-    Ok(())
+    items.iter().map(claim).collect()
 }
 
-/// Converts an item. It has either a sequencer or the details of a grant.
-pub fn check_item(item: &v1::CheckItem) -> Result<Check, BadArgument> {
-    let expected = match item.lock.as_str() {
-        "" => None,
-        name => Some(LockName::new(name)?),
+/// Returns whether an item has the details of a grant in place of a sequencer. An item with neither comes from a resource whose
+/// caller sent no sequencer.
+pub fn is_unsigned(item: &v1::CheckItem) -> bool {
+    item.sequencer.is_empty() && (item.token != 0 || item.session != 0 || item.number != 0)
+}
+
+pub fn claim(item: &v1::CheckItem) -> Result<Claim, BadArgument> {
+    let mode = common::mode_from(item.mode)?;
+    let lock = (!item.lock.is_empty()).then(|| LockName::new(&item.lock)).transpose()?;
+    let bytes = item.sequencer.len();
+    if bytes > TEXT_BYTES_MAX {
+        let text = format!("a sequencer has at most {TEXT_BYTES_MAX} bytes, but this one has {bytes}");
+        return Err(BadArgument::out_of_range(text, TEXT_BYTES_MAX as u64));
+    }
+    if !is_unsigned(item) {
+        return Ok(Claim::Sequencer(item.sequencer.clone()));
+    }
+    let presented = ClaimedHold {
+        lock: lock.ok_or_else(|| BadArgument::new("the item needs either a sequencer or the details of a grant"))?,
+        slot: Slot(item.slot()),
+        mode,
+        token: common::token_from(item.token)?,
+        acquisition: common::acquisition_from(item.session, item.number)?,
     };
-    let claim = match (item.sequencer.len(), &expected) {
-        (0, None) => {
-            return Err(BadArgument::new("the item needs either a sequencer or the details of a grant"));
-        }
-        (0, Some(lock)) => Claim::Plain {
-            presented: ClaimedHold {
-                lock: lock.clone(),
-                slot: Slot(item.slot),
-                mode: common::mode_from(item.mode)?,
-                token: common::token_from(item.token)?,
-                acquisition: common::acquisition_from(item.session, item.number)?,
-            },
-            grant_index: item.grant_index,
-        },
-        (bytes, _) if bytes > TEXT_BYTES_MAX => {
-            let limit = u64::try_from(TEXT_BYTES_MAX).unwrap_or(u64::MAX);
-            let text = format!("a sequencer has at most {TEXT_BYTES_MAX} bytes, but this one has {bytes}");
-            return Err(BadArgument::out_of_range(text, limit));
-        }
-        _ => Claim::Sequencer(item.sequencer.clone()),
-    };
-    Ok(Check { claim, expected })
+    Ok(Claim::Plain { presented, grant_index: item.grant_index })
 }
 
 /// Returns the hold that a sequencer describes.
@@ -189,7 +170,7 @@ mod tests {
         v1::CheckItem { sequencer: text, ..v1::CheckItem::default() }
     }
 
-    fn claim() -> ClaimedHold {
+    fn hold() -> ClaimedHold {
         ClaimedHold {
             lock: LockName::new("orders/7").expect("a valid name"),
             slot: Slot(0),
@@ -201,32 +182,31 @@ mod tests {
 
     #[test]
     fn check_without_sequencer_needs_all_details() {
-        let checked = check_item(&unsigned_item()).expect("the request is valid");
-        assert_eq!(checked.claim, Claim::Plain { presented: claim(), grant_index: 34 });
+        let checked = claim(&unsigned_item()).expect("the request is valid");
+        assert_eq!(checked, Claim::Plain { presented: hold(), grant_index: 34 });
         for bad in [
             v1::CheckItem { lock: String::new(), ..unsigned_item() },
             v1::CheckItem { token: 0, ..unsigned_item() },
             v1::CheckItem { session: 0, ..unsigned_item() },
             v1::CheckItem { mode: 5, ..unsigned_item() },
         ] {
-            assert!(check_item(&bad).is_err(), "{bad:?}");
+            assert!(claim(&bad).is_err(), "{bad:?}");
         }
     }
 
     #[test]
     fn sequencer_has_at_most_4096_bytes() {
-        assert!(check_item(&sequencer("x".repeat(4_096))).is_ok());
-        assert!(check_item(&sequencer("x".repeat(4_097))).is_err());
-        assert!(check_item(&v1::CheckItem::default()).is_err());
-        assert!(check_item(&v1::CheckItem { lock: "x".repeat(513), ..sequencer("x".to_owned()) }).is_err());
+        assert!(claim(&sequencer("x".repeat(4_096))).is_ok());
+        assert!(claim(&sequencer("x".repeat(4_097))).is_err());
+        assert!(claim(&v1::CheckItem { lock: "x".repeat(513), ..sequencer("x".to_owned()) }).is_err());
     }
 
     #[test]
     fn check_has_1_to_256_items() {
-        let request = |count| v1::CheckRequest { items: vec![unsigned_item(); count] };
-        assert_eq!(check(&request(256), 256).map(|items| items.len()), Ok(256));
-        assert!(check(&request(0), 256).is_err());
-        assert!(check(&request(257), 256).is_err());
+        let request = |count| vec![unsigned_item(); count];
+        assert_eq!(claims(&request(256), 256).map(|items| items.len()), Ok(256));
+        assert!(claims(&request(0), 256).is_err());
+        assert!(claims(&request(257), 256).is_err());
     }
 
     #[test]
@@ -235,7 +215,7 @@ mod tests {
         let ended_result = |superseded_by, in_lock_delay| {
             let verdict =
                 table::CheckResult::Ended { ended: EndReason::Expired, superseded_by, in_lock_delay };
-            result(&claim(), verdict, base, LogIndex(60))
+            result(&hold(), verdict, base, LogIndex(60))
         };
         let superseded = ended_result(Token::new(52), false);
         assert_eq!(superseded.state(), v1::check_result::State::Superseded);
@@ -243,7 +223,7 @@ mod tests {
         assert_eq!((superseded.token, superseded.index), (34, 60));
         let delayed = ended_result(None, true);
         assert_eq!((delayed.state(), delayed.in_lock_delay), (v1::check_result::State::Ended, true));
-        let current = result(&claim(), table::CheckResult::Current, base, LogIndex(60));
+        let current = result(&hold(), table::CheckResult::Current, base, LogIndex(60));
         assert_eq!(
             (current.state(), current.ended()),
             (v1::check_result::State::Current, v1::EndReason::Unspecified)

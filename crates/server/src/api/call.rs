@@ -143,9 +143,9 @@ impl Api {
     pub(super) async fn check_sequencers(
         &self,
         caller: &Caller,
-        request: impl Into<v1::HttpCheckRequest>,
+        request: v1::CheckRequest,
     ) -> Result<v1::CheckResponse, v1::Error> {
-        let v1::HttpCheckRequest { items } = request.into();
+        let items = request.items;
         // The leader verifies every sequencer that it gets, so a follower needn't do that too.
         let mut failure = None;
         if self.router.has_remote_leader() && self.coordinator.seems_to_need_leader(&items)? {
@@ -166,9 +166,9 @@ impl Api {
     async fn check_at_the_leader(
         &self,
         caller: &Caller,
-        items: &[v1::HttpCheckItem],
+        items: &[v1::CheckItem],
     ) -> Result<v1::CheckResponse, v1::Error> {
-        let forwarded = v1::CheckRequest { items: items.iter().cloned().map(Into::into).collect() };
+        let forwarded = v1::CheckRequest { items: items.to_vec() };
         let results = self.call(caller, forwarded).await?.results;
         let results = items.iter().zip(results).map(|(item, result)| expected::enforce(item, result));
         Ok(v1::CheckResponse { results: results.collect() })
@@ -179,7 +179,7 @@ impl Api {
         caller: &Caller,
         request: v1::CheckSequencerRequest,
     ) -> Result<v1::CheckSequencerResponse, v1::Error> {
-        let request = v1::HttpCheckRequest { items: vec![request.try_into()?] };
+        let request = v1::CheckRequest { items: vec![request.try_into()?] };
         let result = self.check_sequencers(caller, request).await?.results.pop();
         Ok(v1::CheckSequencerResponse { result })
     }

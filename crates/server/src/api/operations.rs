@@ -41,7 +41,7 @@ use super::authenticate::{authenticated, grpc_caller};
 use super::http::json;
 use super::input::Input;
 use super::table::{
-    ApiMethod, HttpOperation, LeaderRequest, json_request, leader_request, operations, reply,
+    ApiMethod, HttpOperation, LeaderRequest, leader_request, operations, reply,
 };
 use super::{Api, batch, observe, poll, simple, stream};
 use crate::coordinator::Call;
@@ -265,7 +265,7 @@ operations! {
             run: simple::renew(api, caller, m),
         }
         // The leader checks the rights for each request in the batch.
-        batch: Batch(api, caller, m: BatchRequest | JsonBatchRequest) -> BatchResponse {
+        batch: Batch(api, caller, m: BatchRequest) -> BatchResponse {
             access: Session(&m.key), counted: Release, frequent: true,
             run: batch::batch(api, caller, m),
         }
@@ -278,7 +278,7 @@ operations! {
             access: Anyone, counted: Poll, frequent: false,
             run: observe::observe_holders(api, caller, m),
         }
-        check: Check(api, caller, m: CheckRequest | HttpCheckRequest) -> CheckResponse {
+        check: Check(api, caller, m: CheckRequest) -> CheckResponse {
             access: To(Observe, Unsigned(&m.items)), counted: Call, frequent: true,
             run: api.check_sequencers(caller, m),
         }

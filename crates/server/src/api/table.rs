@@ -37,7 +37,7 @@ pub(super) struct HttpOperation {
 ///
 /// - A row of `leader` is a request that the leader answers. It can be sent on a stream. If the row names a response
 ///   type, this node can send it with `Api::call`. With `->`, it is also a unary gRPC method and an HTTP method.
-/// - A row of `node` is a method that the called node answers. With `A | B`, gRPC takes the message `A` and HTTP takes `B`.
+/// - A row of `node` is a method that the called node answers.
 /// - A row of `public` is like a row of `node`, but its method needs no credential.
 /// - `streams` names the methods that send many messages. Their code is in [`stream`](super::stream).
 macro_rules! operations {
@@ -49,7 +49,7 @@ macro_rules! operations {
             }
         )* }
         node { $(
-            $node_name:ident: $Node:ident($api:ident, $caller:ident, $node_m:ident: $NodeRequest:ident $(| $Json:ident)?)
+            $node_name:ident: $Node:ident($api:ident, $caller:ident, $node_m:ident: $NodeRequest:ident)
             -> $NodeResponse:ident {
                 access: $node_access:expr, counted: $node_counted:ident, frequent: $node_frequent:literal, run: $node_run:expr $(,)?
             }
@@ -80,7 +80,7 @@ macro_rules! operations {
                 $($(row(stringify!($name), stringify!($Request), stringify!($Response), {
                     Operation::of(&Op::$Op(v1::$Request::default())).access.is_read()
                 }),)?)*
-                $(row(stringify!($node_name), [$(stringify!($Json),)? stringify!($NodeRequest)][0], stringify!($NodeResponse), {
+                $(row(stringify!($node_name), stringify!($NodeRequest), stringify!($NodeResponse), {
                     let $node_m = v1::$NodeRequest::default();
                     $node_access.is_read()
                 }),)*
@@ -213,7 +213,7 @@ macro_rules! operations {
                 }).await,)?)*
                 $(stringify!($node_name) => json::<v1::$NodeResponse>(async {
                     let $caller = &authenticated(extensions)?.caller;
-                    let ($api, $node_m) = (api, input.read::<json_request!($($Json)? $NodeRequest)>()?);
+                    let ($api, $node_m) = (api, input.read::<v1::$NodeRequest>()?);
                     input.check_method(&$node_access)?;
                     $api.authorize($caller, stringify!($node_name), &$node_access).await?;
                     $node_run.await
@@ -226,13 +226,6 @@ macro_rules! operations {
                 _ => return None,
             })
         }
-    };
-}
-
-/// Selects the first of the messages that a row names.
-macro_rules! json_request {
-    ($Request:ident $($Other:ident)?) => {
-        v1::$Request
     };
 }
 
@@ -264,4 +257,4 @@ macro_rules! reply {
     };
 }
 
-pub(crate) use {json_request, leader_request, operations, reply};
+pub(crate) use {leader_request, operations, reply};

@@ -78,9 +78,9 @@ impl RunningBackup {
 
 impl Call<'_> {
     pub(crate) fn backup(&self, request: &v1::BackupRequest) -> Option<Proposal> {
-        let request = request.clone();
+        let cursor = request.cursor.clone();
         self.read_in_background(move |coordinator, table| {
-            match coordinator.leader.running_backup.source(table, request.cursor.is_empty()).respond(&request)
+            match coordinator.leader.running_backup.source(table, cursor.is_empty()).page(&cursor)
             {
                 Ok(page) => response::Result::Backup(page),
                 Err(bad) => response::Result::Error(bad.into()),
@@ -92,7 +92,7 @@ impl Call<'_> {
         let command = backup::restore(self.principal(), request, self.coordinator.state.wall_time());
         let ClusterVersion(version) = self.coordinator.state.replica.read(|table| table.header().version);
         let ClusterVersion(needed) = ClusterVersion::HAS_JOB_TIMELINES;
-        // A node with an earlier release would stop at this entry.
+        // The rules of a lower cluster version can't apply this entry.
         if version < needed && matches!(&command, Ok(Command::Restore(restore)) if restore.has_jobs()) {
             return self.fail(BadArgument::new(format!(
                 "restoring a job needs cluster version {needed}, but it is {version}; run `palisade admin upgrade`"
@@ -121,11 +121,7 @@ impl BackupSource {
 
     /// Returns the page at `cursor`, which is empty for the first page.
     pub fn page(&self, cursor: &str) -> Result<v1::BackupResponse, BadArgument> {
-        self.respond(&v1::BackupRequest { cursor: cursor.to_owned(), with_jobs: true })
-    }
-
-    fn respond(&self, request: &v1::BackupRequest) -> Result<v1::BackupResponse, BadArgument> {
-        let cursor = match request.cursor.as_str() {
+        let cursor = match cursor {
             "" => Cursor::Items(None),
             text => serde_json::from_str(text)
                 .map_err(|_| BadArgument::new("the cursor must be empty, or `next` of the previous page"))?,
@@ -134,7 +130,7 @@ impl BackupSource {
         for (after, line) in self.lines_after(&cursor) {
             // A job shares the page of its checkpoint, because the next page may come from a later table.
             let job = match &after {
-                Cursor::Items(Some(name)) if request.with_jobs => self.table.job_backup_items(name),
+                Cursor::Items(Some(name)) => self.table.job_backup_items(name),
                 Cursor::Items(_) | Cursor::Incidents(_) | Cursor::OtherHolds(_) => Vec::new(),
             };
             let group = [line].into_iter().chain(job.into_iter().map(Line::from));

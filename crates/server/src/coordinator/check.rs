@@ -50,8 +50,7 @@ struct PendingCheck {
 impl Call<'_> {
     /// Answers the check on the caller's stream. Always returns `None`, because a check writes nothing to the log.
     pub(crate) fn check(&self, request: &v1::CheckRequest) -> Option<Proposal> {
-        let requested = v1::HttpCheckRequest::from(request.clone()).items;
-        let recalled = match self.coordinator.recall_items(&requested) {
+        let recalled = match self.coordinator.recall_items(&request.items) {
             Ok(recalled) => recalled,
             Err(error) => return self.fail(error),
         };
@@ -65,6 +64,7 @@ impl Call<'_> {
             pending.confirm(recalled.into_iter().flatten().collect());
             return None;
         }
+        let requested = request.items.clone();
         tokio::spawn(async move {
             match pending.coordinator.verify_uncached(&requested, recalled).await {
                 Ok(items) => pending.confirm(items),
@@ -102,13 +102,13 @@ impl Coordinator {
     /// Verifies the signatures of a check. Fails if one item is malformed, or if too many verifications are waiting.
     pub(crate) async fn verify_items(
         &self,
-        requested: &[v1::HttpCheckItem],
+        requested: &[v1::CheckItem],
     ) -> Result<Vec<CheckItem>, v1::Error> {
         self.verify_uncached(requested, self.recall_items(requested)?).await
     }
 
-    fn recall_items(&self, requested: &[v1::HttpCheckItem]) -> Result<Recalled, v1::Error> {
-        let claims = expected::claims(requested, self.state.config.api_limits.check_items_max)?;
+    fn recall_items(&self, requested: &[v1::CheckItem]) -> Result<Recalled, v1::Error> {
+        let claims = convert::sequencer::claims(requested, self.state.config.api_limits.check_items_max)?;
         let keys = self.state.keyring.public_keys();
         let recall = |(claim, requested)| Some(compare(self.recall(claim, &keys)?, requested));
         Ok(claims.into_iter().zip(requested).map(recall).collect())
@@ -132,7 +132,7 @@ impl Coordinator {
 
     async fn verify_uncached(
         &self,
-        requested: &[v1::HttpCheckItem],
+        requested: &[v1::CheckItem],
         mut items: Recalled,
     ) -> Result<Vec<CheckItem>, v1::Error> {
         let uncached: Vec<usize> = (0..items.len()).filter(|at| items[*at].is_none()).collect();
@@ -150,8 +150,8 @@ impl Coordinator {
 
     /// Returns whether one of the sequencers needs the leader if it is genuine. Its claims aren't verified, so this may only
     /// decide which node verifies them. Fails if one item is malformed.
-    pub(crate) fn seems_to_need_leader(&self, requested: &[v1::HttpCheckItem]) -> Result<bool, v1::Error> {
-        let claims = expected::claims(requested, self.state.config.api_limits.check_items_max)?;
+    pub(crate) fn seems_to_need_leader(&self, requested: &[v1::CheckItem]) -> Result<bool, v1::Error> {
+        let claims = convert::sequencer::claims(requested, self.state.config.api_limits.check_items_max)?;
         Ok(claims.iter().zip(requested).any(|(claim, requested)| {
             let Claim::Sequencer(text) = claim else { return false };
             let Some(sequencer) = unverified(text) else { return false };
@@ -212,7 +212,7 @@ fn item_of(verification: Verification, keys: &KeySet) -> CheckItem {
 }
 
 /// Refuses a hold that isn't the one that the caller expects.
-fn compare(item: CheckItem, requested: &v1::HttpCheckItem) -> CheckItem {
+fn compare(item: CheckItem, requested: &v1::CheckItem) -> CheckItem {
     let CheckItem::Hold { hold, grant_index, key, .. } = &item else { return item };
     match expected::mismatch(requested, hold, *grant_index) {
         Some(result) => CheckItem::Done(v1::CheckResult { key_id: key_id(key.as_ref()), ..result }),

@@ -84,9 +84,7 @@ impl relay_server::Relay for RelayService {
         request: Request<NodeStatusRequest>,
     ) -> Result<Response<NodeStatusResponse>, Status> {
         self.coordinator.state.replica.admit(&request)?;
-        let mut response = Response::new(status::own(&self.coordinator.state, &self.router).await);
-        status::own_addendum(&self.coordinator.state).attach_to(response.metadata_mut());
-        Ok(response)
+        Ok(Response::new(status::own(&self.coordinator.state, &self.router).await))
     }
 
     async fn echo(&self, request: Request<Padding>) -> Result<Response<Padding>, Status> {

@@ -1,13 +1,11 @@
 //! Describes which session and which right a caller needs for an operation. Each row of the table in `api/operations.rs` has an
 //! `Access`, and `node_state/authorize.rs` enforces it.
 
-use std::fmt::Debug;
-
 use palisade_core::access::Target;
 use palisade_core::ids::{LockName, LockPrefix, NameError, SessionId};
 use palisade_core::rights::{Rights, Verb};
 use palisade_core::table::LockTable;
-use palisade_proto::convert::expected::is_unsigned;
+use palisade_proto::convert::sequencer::is_unsigned;
 use palisade_proto::v1;
 
 /// What a caller needs besides a valid credential.
@@ -49,27 +47,7 @@ pub(crate) enum Locks<'a> {
     Reported(&'a v1::ReportRejectionsRequest),
     /// The locks of those check items that name a lock and a token instead of a signed sequencer. A sequencer can't be guessed,
     /// so checking one needs no right. But anybody could guess plain values, to learn who holds a lock.
-    Unsigned(&'a dyn CheckItems),
-}
-
-/// The items of a check, as gRPC or HTTP has them.
-pub(crate) trait CheckItems: Debug + Sync {
-    /// Returns the locks of the items that have the details of a grant in place of a sequencer.
-    fn unsigned_locks(&self) -> Vec<&str>;
-}
-
-impl CheckItems for Vec<v1::CheckItem> {
-    fn unsigned_locks(&self) -> Vec<&str> {
-        let without_sequencer = self.iter().filter(|item| item.sequencer.is_empty());
-        let unsigned = without_sequencer.filter(|item| is_unsigned(&(*item).clone().into()));
-        unsigned.map(|item| item.lock.as_str()).collect()
-    }
-}
-
-impl CheckItems for Vec<v1::HttpCheckItem> {
-    fn unsigned_locks(&self) -> Vec<&str> {
-        self.iter().filter(|item| is_unsigned(item)).map(|item| item.lock.as_str()).collect()
-    }
+    Unsigned(&'a [v1::CheckItem]),
 }
 
 /// How a request proves that its caller owns a session.
@@ -147,7 +125,7 @@ impl Locks<'_> {
                 let denied_unnamed = || report.stale.is_empty().then(|| denied_every_lock_in("")).flatten();
                 foreign.chain(accepted).find_map(denied_lock).or_else(denied_unnamed)
             }
-            Self::Unsigned(items) => items.unsigned_locks().into_iter().find_map(denied_lock),
+            Self::Unsigned(items) => items.iter().filter(|item| is_unsigned(item)).find_map(|item| denied_lock(&item.lock)),
         }
     }
 }

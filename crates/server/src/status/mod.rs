@@ -20,7 +20,7 @@ use tonic::{Request, Status};
 use crate::coordinator::is_large;
 use crate::limits::principal_shares::Counted;
 use crate::monitoring::health::{
-    Addendum, Member, Survey, WAITS_FOR_DISK, WAITS_FOR_ROOM, WITHOUT_QUORUM, keys, limits, timing,
+    Member, Survey, WAITS_FOR_DISK, WAITS_FOR_ROOM, WITHOUT_QUORUM, keys, limits, timing,
 };
 use crate::monitoring::vitals::Links;
 use crate::node_state::{NodeState, dns};
@@ -113,19 +113,6 @@ pub(crate) async fn own(state: &NodeState, router: &Router) -> NodeStatusRespons
     NodeStatusResponse { reached, unreached, near, ..report }
 }
 
-pub(crate) fn own_addendum(state: &NodeState) -> Addendum {
-    let (damage, faults) = (state.replica.log_damage(), state.keyring.faults());
-    Addendum {
-        disk_bytes_max: state.replica.disk_bytes_max(),
-        can_repair_log: damage.as_ref().is_some_and(|damage| damage.is_repairable),
-        log_damage: damage.map(|damage| damage.why).unwrap_or_default(),
-        log_repairs: state.replica.log_repairs(),
-        invalid_key: faults.key.unwrap_or_default(),
-        invalid_certificate: faults.certificates.join("; "),
-        client_address: state.vitals.client_address.lock().clone().unwrap_or_default(),
-    }
-}
-
 fn names_of(state: &NodeState, nodes: &[u64]) -> Vec<String> {
     let mut names: Vec<_> = nodes.iter().map(|id| state.member(NodeId(*id)).name).collect();
     names.retain(|name| !name.is_empty());
@@ -141,6 +128,7 @@ fn own_without_links(state: &NodeState, router: &Router) -> NodeStatusResponse {
     });
     let slow_flush = *state.vitals.slow_flush.lock();
     let storage = state.vitals.storage.lock().clone();
+    let (damage, faults) = (replica.log_damage(), state.keyring.faults());
     NodeStatusResponse {
         term: replica.status().term.0,
         lacks_quorum: !router.reaches_leader(state),
@@ -168,6 +156,13 @@ fn own_without_links(state: &NodeState, router: &Router) -> NodeStatusResponse {
         snapshot_problem: replica.snapshot_problem().unwrap_or_default(),
         dns_problem: dns::describe(state).unwrap_or_default(),
         limits: own_limits(state),
+        disk_bytes_max: replica.disk_bytes_max(),
+        can_repair_log: damage.as_ref().is_some_and(|damage| damage.is_repairable),
+        log_damage: damage.map(|damage| damage.why).unwrap_or_default(),
+        log_repairs: replica.log_repairs(),
+        invalid_key: faults.key.unwrap_or_default(),
+        invalid_certificate: faults.certificates.join("; "),
+        client_address_problem: state.vitals.client_address.lock().clone().unwrap_or_default(),
     }
 }
 
@@ -309,7 +304,7 @@ fn local_survey(state: &NodeState, router: &Router, members: &[(NodeId, PeerNode
     let last_quorum = *state.last_quorum.lock();
     Survey {
         own_name: node.name.clone(),
-        members: vec![Member { node, report, addendum: own_addendum(state), ..Member::default() }],
+        members: vec![Member { node, report, ..Member::default() }],
         voters: voters.count(),
         is_local: true,
         reaches_leader: router.reaches_leader(state),
@@ -328,7 +323,7 @@ async fn ask(state: &NodeState, (id, peer, votes): &(NodeId, PeerNode, bool)) ->
     let sent = state.host.clock.wall_micros();
     let call = of_peer(state, *id, &peer.peer_address)
         .or_else(async |status| Err(state.replica.explain_failure(&peer.peer_address, &status).await));
-    let ((mut report, addendum), failure) = match tokio::time::timeout(peer_wait(state), call).await {
+    let (mut report, failure) = match tokio::time::timeout(peer_wait(state), call).await {
         Ok(Ok(response)) => (response, None),
         failed => (Default::default(), failed.ok().and_then(Result::err)),
     };
@@ -348,7 +343,6 @@ async fn ask(state: &NodeState, (id, peer, votes): &(NodeId, PeerNode, bool)) ->
         clock_offset_us: i128::from(report.wall_us) - i128::from(sent.midpoint(received)),
         clock_error_us: i128::from(sent.abs_diff(received) / 2),
         report,
-        addendum,
         failure,
     }
 }
@@ -357,7 +351,7 @@ async fn ask(state: &NodeState, (id, peer, votes): &(NodeId, PeerNode, bool)) ->
 pub(crate) async fn report_of(state: &NodeState, node: NodeId) -> NodeStatusResponse {
     let address = state.member(node).peer_address;
     let report = tokio::time::timeout(peer_wait(state), of_peer(state, node, &address)).await;
-    report.ok().and_then(Result::ok).unwrap_or_default().0
+    report.ok().and_then(Result::ok).unwrap_or_default()
 }
 
 /// Requests the status of another node.
@@ -365,12 +359,11 @@ pub(crate) async fn of_peer(
     state: &NodeState,
     node: NodeId,
     address: &str,
-) -> Result<(NodeStatusResponse, Addendum), Status> {
+) -> Result<NodeStatusResponse, Status> {
     let ask_on = async |channel| {
         let mut request = Request::new(NodeStatusRequest {});
         state.replica.credentials().stamp(request.metadata_mut(), node);
-        let (metadata, report, _) = RelayClient::new(channel).node_status(request).await?.into_parts();
-        Ok((report, Addendum::of(&metadata)))
+        Ok(RelayClient::new(channel).node_status(request).await?.into_inner())
     };
     let net = state.replica.net_to(Some(&state.member(node).name));
     let new =

@@ -9,7 +9,7 @@ use palisade_proto::convert::ErrorName;
 use palisade_proto::v1::{self, request::Op};
 
 use super::failure;
-use super::request::{self, Batch, REQUESTS_MAX};
+use super::request::{self, REQUESTS_MAX};
 use crate::api::Api;
 use crate::api::input::{self, Input};
 use crate::error;
@@ -29,7 +29,7 @@ pub(in crate::api) async fn read_body(
     if bytes.len() <= max {
         return Ok(bytes);
     }
-    let batch: Batch = Input::Json(&bytes).read().unwrap_or_default();
+    let batch: v1::BatchRequest = Input::Json(&bytes).read().unwrap_or_default();
     let uncounted = RELEASE_BYTES * (batch.release.len() + batch.start.len());
     if bytes.len() - max <= uncounted { Ok(bytes) } else { Err(error::too_large(max)) }
 }
@@ -39,7 +39,7 @@ pub(in crate::api) async fn read_body(
 pub(super) fn admit(
     api: &Api,
     caller: &Caller,
-    batch: &mut Batch,
+    batch: &mut v1::BatchRequest,
 ) -> Result<Vec<v1::BatchFailure>, v1::Error> {
     let Some(client) = caller.address else { return Ok(Vec::new()) };
     let Err(error) = api.admit(Some(client), 1) else {
@@ -60,7 +60,7 @@ pub(super) fn admit(
 ///
 /// If an acquire request has left no result, its cancel request needs room for one. A session makes room only when an acquire
 /// request raises its `first_incomplete`. But a client may send no further one, or only some that it has no right for.
-pub(super) fn repeat_refused_cancels(batch: &Batch, failed: &mut Vec<v1::BatchFailure>) -> Vec<Op> {
+pub(super) fn repeat_refused_cancels(batch: &v1::BatchRequest, failed: &mut Vec<v1::BatchFailure>) -> Vec<Op> {
     if failed.is_empty() {
         return Vec::new();
     }

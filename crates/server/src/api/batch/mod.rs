@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 pub(crate) use self::limits::RELEASES_BYTES_MAX;
 pub(super) use self::limits::read_body;
-use self::request::{Batch, Sent};
+use self::request::Sent;
 use super::call::OpenedLease;
 use super::internal::{InternalStream, OnNewLeader, RESPONSE_WAIT};
 use super::Api;
@@ -28,9 +28,8 @@ use crate::{error, stream};
 pub(super) async fn batch(
     api: &Api,
     caller: &Caller,
-    request: impl Into<Batch>,
+    mut batch: v1::BatchRequest,
 ) -> Result<v1::BatchResponse, v1::Error> {
-    let mut batch: Batch = request.into();
     request::check(&batch)?;
     let failed = limits::admit(api, caller, &mut batch)?;
     let mut response = v1::BatchResponse { failed, ..v1::BatchResponse::default() };
@@ -69,7 +68,7 @@ async fn send(
 }
 
 /// Opens the session or renews it.
-async fn open(api: &Api, caller: &Caller, request: &Batch) -> Result<OpenedLease, v1::Error> {
+async fn open(api: &Api, caller: &Caller, request: &v1::BatchRequest) -> Result<OpenedLease, v1::Error> {
     let (key, client) = (request.key.clone(), request.client.clone());
     api.open_or_renew(caller, v1::OpenSessionRequest { key, ttl_ms: request.ttl_ms, client }).await
 }

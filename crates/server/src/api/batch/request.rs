@@ -10,21 +10,18 @@ use crate::error;
 /// Maximum number of requests in one call. If a follower relays it, each grant is signed while later log entries wait.
 pub(super) const REQUESTS_MAX: usize = 1_024;
 
-/// A batch that has arrived over HTTP or gRPC.
-pub(in crate::api) type Batch = v1::JsonBatchRequest;
-
 /// Returns the numbers of all requests.
-fn numbers(batch: &Batch) -> impl Iterator<Item = u64> {
+fn numbers(batch: &v1::BatchRequest) -> impl Iterator<Item = u64> {
     let releases = batch.release.iter().map(|release| release.number);
     let starts = batch.start.iter().map(|start| start.number);
     releases.chain(starts).chain(batch.acquire.iter().map(|acquire| acquire.number))
 }
 
-pub(super) fn count(batch: &Batch) -> usize {
+pub(super) fn count(batch: &v1::BatchRequest) -> usize {
     numbers(batch).count()
 }
 
-pub(super) fn check(batch: &Batch) -> Result<(), v1::Error> {
+pub(super) fn check(batch: &v1::BatchRequest) -> Result<(), v1::Error> {
     convert::session::check_key(&batch.key)?;
     let count = count(batch);
     if count > REQUESTS_MAX {
@@ -42,12 +39,12 @@ pub(super) fn check(batch: &Batch) -> Result<(), v1::Error> {
     Ok(())
 }
 
-fn mixes_forms(acquire: &v1::JsonBatchAcquire) -> bool {
+fn mixes_forms(acquire: &v1::BatchAcquire) -> bool {
     !acquire.locks.is_empty() && (!acquire.lock.is_empty() || acquire.mode != 0 || acquire.capacity != 0)
 }
 
 /// Returns the requests in the order in which they are applied, and removes the acquire requests from the batch.
-pub(super) fn take_operations(batch: &mut Batch) -> Vec<Op> {
+pub(super) fn take_operations(batch: &mut v1::BatchRequest) -> Vec<Op> {
     let acquires = take(&mut batch.acquire);
     let key = || batch.key.clone();
     let releases = batch.release.iter().map(|&v1::BatchRelease { number, token }| match token {
@@ -63,18 +60,8 @@ pub(super) fn take_operations(batch: &mut Batch) -> Vec<Op> {
     releases.chain(starts).chain(acquires).chain(close).collect()
 }
 
-fn acquire_operation(batch: &Batch, acquire: v1::JsonBatchAcquire) -> Op {
-    let v1::JsonBatchAcquire {
-        number,
-        lock,
-        wait,
-        lock_delay_ms,
-        capacity,
-        mode,
-        metadata,
-        hold_max_ms,
-        locks,
-    } = acquire;
+fn acquire_operation(batch: &v1::BatchRequest, acquire: v1::BatchAcquire) -> Op {
+    let v1::BatchAcquire { number, lock, wait, lock_delay_ms, capacity, mode, metadata, hold_max_ms, locks } = acquire;
     let part = |lock, mode| v1::LockPart { lock, mode, capacity, lock_delay_ms, ..Default::default() };
     let locks = if locks.is_empty() {
         vec![part(lock, mode)]

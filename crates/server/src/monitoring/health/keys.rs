@@ -7,7 +7,7 @@ use palisade_proto::v1::Problem;
 use super::{Code, Member};
 
 pub(super) fn invalid_certificate(member: &Member) -> Option<Problem> {
-    let problem = &member.addendum.invalid_certificate;
+    let problem = &member.report.invalid_certificate;
     (!problem.is_empty()).then(|| {
         let fix = "Correct the files before you restart the node. It loads them automatically.";
         Code::InvalidCertificate.of_member(member, format!("{}: {problem}.", member.node.name), fix)
@@ -15,7 +15,7 @@ pub(super) fn invalid_certificate(member: &Member) -> Option<Problem> {
 }
 
 pub(super) fn invalid_key(member: &Member) -> Option<Problem> {
-    let problem = &member.addendum.invalid_key;
+    let problem = &member.report.invalid_key;
     (!problem.is_empty()).then(|| {
         let text = format!(
             "{} can't load its cluster key, and still uses the previous one: {problem}.",

@@ -18,9 +18,9 @@ pub(crate) const ADVERTISE_REACHABLE: &str = "Set --listen to this machine's IP 
 
 impl Survey {
     pub(super) fn client_address_problems(&self) -> impl Iterator<Item = Problem> {
-        let affected = self.reachable().filter(|member| !member.addendum.client_address.is_empty());
+        let affected = self.reachable().filter(|member| !member.report.client_address_problem.is_empty());
         affected.map(|member| {
-            Code::ClientAddress.of_member(member, member.addendum.client_address.clone(), ADVERTISE_REACHABLE)
+            Code::ClientAddress.of_member(member, member.report.client_address_problem.clone(), ADVERTISE_REACHABLE)
         })
     }
 

@@ -66,7 +66,7 @@ impl Survey {
 }
 
 pub(super) fn disk_space(member: &Member) -> Option<Problem> {
-    let needed = member.addendum.disk_bytes_max.max(DISK_FREE_MIN_BYTES);
+    let needed = member.report.disk_bytes_max.max(DISK_FREE_MIN_BYTES);
     let free = member.report.disk_free_bytes.filter(|free| *free < needed)?;
     let text = format!(
         "{}: only {} MiB of its disk are free. Keep {} MiB free for its log and snapshots, because it stores nothing when the disk is full.",
@@ -104,8 +104,8 @@ fn certificate_expires(member: &Member) -> Option<Problem> {
 }
 
 pub(super) fn log_damaged(member: &Member) -> Option<Problem> {
-    let damage = &member.addendum.log_damage;
-    let fix = if member.addendum.can_repair_log {
+    let damage = &member.report.log_damage;
+    let fix = if member.report.can_repair_log {
         "Don't restart the node: it repairs its log automatically, if the cluster has a leader and the disk has room."
     } else {
         "Take a backup. Then, while all other voters are ready, restart the node with an empty data directory."
@@ -118,7 +118,7 @@ pub(super) fn log_damaged(member: &Member) -> Option<Problem> {
 }
 
 fn log_repaired(member: &Member) -> Option<Problem> {
-    let repairs = member.addendum.log_repairs;
+    let repairs = member.report.log_repairs;
     let files = if repairs == 1 { "a damaged file".to_owned() } else { format!("{repairs} damaged files") };
     (repairs > 0).then(|| {
         let text = format!("{}: it has repaired {files} of its log, and nothing was lost.", member.node.name);

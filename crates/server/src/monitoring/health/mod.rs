@@ -4,7 +4,6 @@
 //! is a pure function of it. `palisade status`, `palisade doctor` and the metric `palisade_problems` all use
 //! [`Survey::problems`]. `docs/reference/health.md` has a row for each [`Code`].
 
-mod addendum;
 mod dns;
 mod elections;
 pub(crate) mod keys;
@@ -26,7 +25,6 @@ use palisade_proto::v1::problem::{Severity, Topic};
 use palisade_proto::v1::{self, Problem};
 use palisade_raft::IdentifyError;
 
-pub(crate) use self::addendum::Addendum;
 pub(crate) use self::links::{ADVERTISE_REACHABLE, LISTEN_BEYOND_LOOPBACK};
 use crate::config::timing::Timing;
 use crate::monitoring::vitals::Obstacle;
@@ -142,7 +140,6 @@ pub(crate) struct Survey {
 pub(crate) struct Member {
     pub(crate) node: v1::Node,
     pub(crate) report: NodeStatusResponse,
-    pub(crate) addendum: Addendum,
     /// Why the member is unreachable. `None` if it has responded, or if the call has timed out.
     pub(crate) failure: Option<IdentifyError>,
     /// How far the member's wall clock is ahead of this node's, in microseconds. It is negative if that clock is behind.

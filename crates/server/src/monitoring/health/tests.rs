@@ -65,6 +65,7 @@ fn follower_of_a_leader_without_quorum_reports_an_outage() {
     survey.members[0].report.not_ready = WITHOUT_QUORUM.to_owned();
     expect(&survey, State::NoQuorum, &["no_leader"]);
     survey.members[1].node.role = Role::Leader.into();
+    survey.members[1].report.term = 1;
     survey.depose_former_leaders();
     expect(&survey, State::Degraded, &["voter_behind n1"]);
 }
@@ -228,7 +229,7 @@ fn a_large_table_needs_more_than_the_usual_free_space() {
     let mut survey = cluster(3, 0);
     survey.members[1].report.disk_free_bytes = Some(2 << 30);
     expect(&survey, State::Healthy, &[]);
-    survey.members[1].addendum.disk_bytes_max = 3 << 30;
+    survey.members[1].report.disk_bytes_max = 3 << 30;
     expect(&survey, State::Healthy, &["disk_space n2"]);
     assert!(survey.problems()[0].text.contains("Keep 3072 MiB free"));
 }
@@ -236,9 +237,10 @@ fn a_large_table_needs_more_than_the_usual_free_space() {
 #[test]
 fn a_damaged_log_degrades_the_cluster_until_it_is_repaired() {
     let mut survey = cluster(3, 0);
-    survey.members[1].addendum.log_damage = "a checksum is wrong".to_owned();
+    survey.members[1].report.log_damage = "a checksum is wrong".to_owned();
     expect(&survey, State::Degraded, &["log_damaged n2"]);
-    survey.members[1].addendum = Addendum { log_repairs: 1, ..Addendum::default() };
+    survey.members[1].report.log_damage.clear();
+    survey.members[1].report.log_repairs = 1;
     expect(&survey, State::Healthy, &["log_repaired n2"]);
 }
 

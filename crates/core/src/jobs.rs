@@ -44,6 +44,12 @@ pub(crate) struct Job {
     pub(crate) last_success: Option<Run>,
     /// The keys that have left the record, the oldest first.
     pub(crate) older_keys: VecDeque<OlderKey>,
+    /// `None` until the job starts in cluster version 6. Stored apart from the fields above (`table/stored.rs`).
+    #[serde(skip)]
+    pub(crate) details: Option<JobDetails>,
+    /// The same for cluster version 7.
+    #[serde(skip)]
+    pub(crate) timeline: Option<JobTimeline>,
 }
 
 /// A key that has left the record of its job.
@@ -59,12 +65,6 @@ pub(crate) struct Jobs {
     /// The jobs that have older keys, by their number.
     by_key_count: BTreeSet<(u64, LockName)>,
     key_count: u64,
-    /// Only some versions store this field (`table/stored.rs`). Invariant: its locks are in `by_lock`.
-    #[serde(skip)]
-    pub(crate) details: BTreeMap<LockName, Arc<JobDetails>>,
-    /// The same holds for this field.
-    #[serde(skip)]
-    pub(crate) timelines: BTreeMap<LockName, Arc<JobTimeline>>,
 }
 
 /// The time by which older keys age.
@@ -101,6 +101,14 @@ impl Jobs {
         self.by_lock.get(lock).map(Arc::as_ref)
     }
 
+    pub(crate) fn details(&self, lock: &LockName) -> Option<&JobDetails> {
+        self.get(lock)?.details.as_ref()
+    }
+
+    pub(crate) fn timeline(&self, lock: &LockName) -> Option<&JobTimeline> {
+        self.get(lock)?.timeline.as_ref()
+    }
+
     pub(crate) fn locks(&self) -> impl Iterator<Item = &LockName> {
         self.by_lock.keys()
     }
@@ -112,8 +120,6 @@ impl Jobs {
     pub(crate) fn remove(&mut self, lock: &LockName) {
         self.forget_keys(lock);
         self.by_lock.remove(lock);
-        self.details.remove(lock);
-        self.timelines.remove(lock);
     }
 
     pub(crate) fn forget_keys(&mut self, lock: &LockName) {
@@ -161,7 +167,7 @@ impl Jobs {
         let position =
             self.get(lock).and_then(|job| job.older_keys.iter().rposition(|older| older.hash == wanted));
         let taken = position.and_then(|position| self.change_keys(lock, |keys| keys.remove(position)));
-        let keeps_keys = self.details.get(lock).is_some_and(|details| details.options.keeps_keys);
+        let keeps_keys = self.details(lock).is_some_and(|details| details.options.keeps_keys);
         taken.is_some_and(|older| keeps_keys || !clock.has_expired(key, older.left_at))
     }
 

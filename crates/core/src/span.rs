@@ -7,7 +7,6 @@ use crate::reply::EndReason;
 
 /// A wait or a hold that has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Span {
     pub kind: SpanKind,
     /// The time between two log entries, by the wall clocks of the leaders that proposed them. Zero if the later entry has the
@@ -17,7 +16,6 @@ pub struct Span {
 
 /// What a [`Span`] measures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SpanKind {
     /// An acquisition was queued, and then granted.
     GrantedWait,

@@ -12,7 +12,6 @@ use palisade_core::access::Caller;
 use palisade_core::command::{Command, Envelope};
 use palisade_core::ids::{ClusterName, LogIndex, NodeId, SessionId, Term, WallTime};
 use palisade_core::reply::{Applied, EntryMeta, Reply};
-use palisade_core::span::Span;
 use palisade_core::table::LockTable;
 use palisade_host::SharedNet;
 use serde::{Deserialize, Serialize};
@@ -133,8 +132,6 @@ pub struct PeerNode {
 pub trait Observer: Send + 'static {
     /// Called for each command in log order, before the proposer gets the result.
     fn applied(&mut self, at: EntryMeta, envelope: &Envelope, applied: &Applied, table: &LockTable);
-    /// Called after `applied` if the command has ended waits or holds.
-    fn measured(&mut self, _spans: &[Span], _table: &LockTable) {}
     /// Called after a snapshot has replaced the table, on start or because the leader sent one. Discard everything that
     /// was derived from the earlier table.
     fn installed(&mut self, table: &LockTable);

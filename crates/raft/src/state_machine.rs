@@ -18,7 +18,6 @@ use openraft::{EntryPayload, OptionalSend};
 use palisade_core::command::Command;
 use palisade_core::ids::LogIndex;
 use palisade_core::reply::EntryMeta;
-use palisade_core::span::Span;
 use palisade_core::table::LockTable;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -64,8 +63,6 @@ pub(crate) struct StateMachine {
     /// The mutex is never locked, only accessed with `get_mut`. It exists because openraft requires a `Sync` state
     /// machine, and an observer doesn't have to be `Sync`.
     observer: Mutex<Box<dyn Observer>>,
-    /// Empty between two entries. It is kept so that an entry needs no allocation for it.
-    spans: Vec<Span>,
     store: Arc<WatchedSnapshots>,
     credentials: Arc<Credentials>,
     applied: Option<LogId>,
@@ -105,7 +102,6 @@ impl StateMachine {
         let machine = Self {
             shared: shared.clone(),
             observer: Mutex::new(observer),
-            spans: Vec::new(),
             store,
             credentials,
             applied: meta.last_log_id,
@@ -129,12 +125,8 @@ impl StateMachine {
         let index = LogIndex(index);
         let at = EntryMeta { index, wall: envelope.wall, node: envelope.node };
         let mut table = self.shared.table.lock();
-        let applied = table.apply_measuring(index, &envelope, &mut self.spans);
+        let applied = table.apply(index, &envelope);
         self.observer.get_mut().applied(at, &envelope, &applied, &table);
-        if !self.spans.is_empty() {
-            self.observer.get_mut().measured(&self.spans, &table);
-            self.spans.clear();
-        }
         if matches!(envelope.command, Command::Bootstrap(_)) {
             self.credentials.record(&table, &self.membership);
         }

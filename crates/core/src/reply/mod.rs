@@ -165,6 +165,8 @@ pub struct Applied {
     pub reply: Reply,
     /// All changes, in order. The server uses them for waiters, watches, timers and metrics.
     pub events: Vec<crate::event::Event>,
+    /// The waits and holds that the entry has ended.
+    pub spans: Vec<crate::span::Span>,
     /// The session whose lease this command renews. `None` if the command belongs to no live session
     /// (docs/internals/spec.md, section 3).
     pub renewed: Option<SessionId>,

@@ -70,8 +70,7 @@ impl LockTable {
         let before = (self.job_details(lock), self.job_timeline(lock));
         let (mut details, mut timeline) = before.clone();
         let changed = self.restored_change(state.changed);
-        let jobs = Arc::make_mut(&mut self.jobs);
-        let job = jobs.entry(lock);
+        let job = Arc::make_mut(&mut self.jobs).entry(lock);
         if changed > timeline.changed {
             job.is_plain = state.is_plain;
             details.options.schedule = None;
@@ -84,8 +83,7 @@ impl LockTable {
         // These two change only with the checkpoint.
         timeline.has_times_of_day = state.has_times_of_day;
         timeline.early_keys.clone_from(&state.early_keys);
-        jobs.details.insert(lock.clone(), Arc::new(details.clone()));
-        jobs.timelines.insert(lock.clone(), Arc::new(timeline.clone()));
+        (job.details, job.timeline) = (Some(details.clone()), Some(timeline.clone()));
         (details, timeline) != before
     }
 }

@@ -14,8 +14,8 @@ use crate::runs::Run;
 impl LockTable {
     /// Returns the details of a job. Until its first start in cluster version 6, they come from the runs that are remembered.
     pub fn job_details(&self, lock: &LockName) -> JobDetails {
-        if let Some(details) = self.jobs.details.get(lock) {
-            return JobDetails::clone(details);
+        if let Some(details) = self.jobs.details(lock) {
+            return details.clone();
         }
         let mut runs: Vec<&Run> = self.runs.of_lock(lock).collect();
         if runs.is_empty() {
@@ -28,7 +28,7 @@ impl LockTable {
 
     /// Returns whether a job has a schedule, and no start has got the lock in time.
     pub fn is_job_late(&self, lock: &LockName, now: WallTime) -> bool {
-        let schedule = self.jobs.details.get(lock).and_then(|details| details.options.schedule.as_ref());
+        let schedule = self.jobs.details(lock).and_then(|details| details.options.schedule.as_ref());
         schedule.is_some_and(|schedule| schedule.is_late(now))
     }
 
@@ -46,13 +46,13 @@ impl LockTable {
 
     /// Returns the timeline of a job, which is empty below cluster version 7.
     pub fn job_timeline(&self, lock: &LockName) -> JobTimeline {
-        self.jobs.timelines.get(lock).map(Arc::as_ref).cloned().unwrap_or_default()
+        self.jobs.timeline(lock).cloned().unwrap_or_default()
     }
 
     /// Returns whether a job takes a key such as `202701` for a month rather than a time of day.
     pub fn keeps_month_keys(&self, lock: &LockName, now: WallTime) -> bool {
         self.has_job_timelines()
-            && !self.jobs.timelines.get(lock).is_some_and(|timeline| timeline.has_times_of_day)
+            && !self.jobs.timeline(lock).is_some_and(|timeline| timeline.has_times_of_day)
             && !has_times_of_day(&self.record(lock).unwrap_or_default(), now)
     }
 
@@ -76,8 +76,7 @@ impl LockTable {
             return;
         }
         let changed = self.this_change();
-        let timeline =
-            Arc::make_mut(Arc::make_mut(&mut self.jobs).timelines.entry(lock.clone()).or_default());
+        let timeline = Arc::make_mut(&mut self.jobs).entry(lock).timeline.get_or_insert_default();
         timeline.changed = changed;
         change(timeline);
     }
@@ -104,8 +103,8 @@ impl LockTable {
         }
         let mut details = self.job_details(lock);
         change(&mut details);
-        let jobs = Arc::make_mut(&mut self.jobs);
-        jobs.entry(lock).is_plain = false;
-        jobs.details.insert(lock.clone(), Arc::new(details));
+        let job = Arc::make_mut(&mut self.jobs).entry(lock);
+        job.is_plain = false;
+        job.details = Some(details);
     }
 }

@@ -274,22 +274,11 @@ impl LockTable {
     /// Panics if `index` isn't higher than that of every earlier entry. Otherwise two grants could get the
     /// same token, so the node must stop.
     pub fn apply(&mut self, index: LogIndex, envelope: &Envelope) -> Applied {
-        self.apply_measuring(index, envelope, &mut Vec::new())
-    }
-
-    /// Does the same as [`apply`](Self::apply), and appends the waits and holds that the entry ends to `spans`.
-    pub fn apply_measuring(
-        &mut self,
-        index: LogIndex,
-        envelope: &Envelope,
-        spans: &mut Vec<Span>,
-    ) -> Applied {
         assert!(index > self.header.applied, "entry {index} was applied after entry {}", self.header.applied);
         self.header.applied = index;
         self.header.wall_max = self.header.wall_max.max(envelope.wall);
         let at = EntryMeta { index, wall: envelope.wall, node: envelope.node };
         let mut ctx = ApplyContext::new(at, &self.header.limits);
-        ctx.spans = std::mem::take(spans);
         let reply = self.run(&mut ctx, envelope);
         // Grant locks only after the entry has ended everything that it ends (docs/internals/spec.md, section 2).
         self.grant_waiters(&mut ctx);
@@ -306,8 +295,7 @@ impl LockTable {
             session.last_command = index;
             session.ticks = self.ticks.count;
         }
-        *spans = ctx.spans;
-        Applied { reply, events: ctx.events, renewed }
+        Applied { reply, events: ctx.events, spans: ctx.spans, renewed }
     }
 
     /// Runs a command if its caller may send it.

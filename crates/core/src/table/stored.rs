@@ -1,6 +1,7 @@
 //! Encodes the table. What later cluster versions have added follows the fields of the first one: the runs from version 4 on, the
 //! jobs from 5 on, the lasting part of the history and the details of jobs from 6 on, and the timelines of jobs from 7 on.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -10,6 +11,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::LockTable;
 use crate::command::ClusterVersion;
+use crate::ids::LockName;
+use crate::jobs::{Job, Jobs};
 
 /// The fields that all versions have. `LockTable::serialize` and `LockTable::deserialize` name the derived functions, because
 /// the table has the attribute `remote = "Self"`.
@@ -48,10 +51,10 @@ impl Serialize for LockTable {
             parts.serialize_element(lasting)?;
         }
         if self.has_job_details() {
-            parts.serialize_element(&self.jobs.details)?;
+            parts.serialize_element(&job_parts(&self.jobs, Jobs::details))?;
         }
         if self.has_job_timelines() {
-            parts.serialize_element(&self.jobs.timelines)?;
+            parts.serialize_element(&job_parts(&self.jobs, Jobs::timeline))?;
         }
         parts.end()
     }
@@ -86,13 +89,25 @@ impl<'de> Visitor<'de> for TableVisitor {
                 Some(parts.next_element()?.ok_or_else(|| Error::invalid_length(3, &self))?);
         }
         if table.has_job_details() {
-            Arc::make_mut(&mut table.jobs).details =
-                parts.next_element()?.ok_or_else(|| Error::invalid_length(4, &self))?;
+            let details = parts.next_element()?.ok_or_else(|| Error::invalid_length(4, &self))?;
+            add_job_parts(&mut table, details, |job| &mut job.details);
         }
         if table.has_job_timelines() {
-            Arc::make_mut(&mut table.jobs).timelines =
-                parts.next_element()?.ok_or_else(|| Error::invalid_length(5, &self))?;
+            let timelines = parts.next_element()?.ok_or_else(|| Error::invalid_length(5, &self))?;
+            add_job_parts(&mut table, timelines, |job| &mut job.timeline);
         }
         Ok(table)
+    }
+}
+
+/// Returns one part of each job that has it.
+fn job_parts<'a, T>(jobs: &'a Jobs, part: fn(&'a Jobs, &LockName) -> Option<&'a T>) -> BTreeMap<&'a LockName, &'a T> {
+    jobs.locks().filter_map(|lock| Some((lock, part(jobs, lock)?))).collect()
+}
+
+fn add_job_parts<T>(table: &mut LockTable, parts: BTreeMap<LockName, T>, field: fn(&mut Job) -> &mut Option<T>) {
+    let jobs = Arc::make_mut(&mut table.jobs);
+    for (lock, part) in parts {
+        *field(jobs.entry(&lock)) = Some(part);
     }
 }

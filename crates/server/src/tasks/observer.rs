@@ -11,7 +11,6 @@ use palisade_core::event::{ClusterEvent, Event, LockEvent, SessionEvent};
 use palisade_core::ids::{LockName, SessionId};
 use palisade_core::reply::{Applied, Deadlock, EndReason, EntryMeta};
 use palisade_core::rights::Verb;
-use palisade_core::span::Span;
 use palisade_core::table::LockTable;
 use palisade_proto::convert;
 use palisade_proto::v1;
@@ -85,6 +84,7 @@ impl Observer for ApplyObserver {
             return;
         }
         coordinator.state.metrics.applied(command, applied);
+        coordinator.state.metrics.measured(&applied.spans);
         if !coordinator.state.leads(table) {
             return;
         }
@@ -101,14 +101,6 @@ impl Observer for ApplyObserver {
             }
             coordinator.state.metrics.count_repeated_run(event, table);
             notify_client(coordinator, event, index, table);
-        }
-    }
-
-    fn measured(&mut self, spans: &[Span], table: &LockTable) {
-        if let Some(coordinator) =
-            self.coordinator.get().filter(|coordinator| coordinator.state.has_led(table))
-        {
-            coordinator.state.metrics.measured(spans);
         }
     }
 

@@ -215,7 +215,7 @@ impl TestTable {
             command,
             caller,
         };
-        let Applied { reply, events, renewed } = self.table.apply(index, &envelope);
+        let Applied { reply, events, renewed, .. } = self.table.apply(index, &envelope);
         let again = self.replica.apply(index, &envelope);
         assert_eq!(
             (&reply, &events, renewed),

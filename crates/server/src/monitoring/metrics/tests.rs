@@ -18,7 +18,7 @@ fn token() -> Token {
 }
 
 fn applied(reply: Reply, events: Vec<Event>) -> Applied {
-    Applied { reply, events, renewed: None }
+    Applied { reply, events, spans: Vec::new(), renewed: None }
 }
 
 #[test]

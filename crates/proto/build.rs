@@ -8,8 +8,8 @@ use std::path::PathBuf;
 use std::{env, fs};
 
 use prost::Message;
-use prost_types::field_descriptor_proto::Type;
-use prost_types::{DescriptorProto, FileDescriptorSet};
+use prost_types::field_descriptor_proto::{Label, Type};
+use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorSet};
 use tonic_prost_build::Builder;
 
 /// The package of the messages that clients send and receive.
@@ -89,15 +89,29 @@ fn with_json(mut builder: Builder, message: &DescriptorProto) -> Builder {
             .message_attribute(&path, "#[derive(serde::Serialize, serde::Deserialize)]")
             .message_attribute(&path, "#[serde(default, deny_unknown_fields)]");
     }
-    for field in message.field.iter().filter(|field| field.r#type() == Type::Enum) {
-        let name = rust_path(field.type_name());
-        let attribute = format!(
-            "#[serde(serialize_with = \"crate::json::write_enum::<{name}, _>\", \
-             deserialize_with = \"crate::json::read_enum::<{name}, _>\")]"
-        );
-        builder = builder.field_attribute(format!("{path}.{}", field.name()), attribute);
+    // A message with a oneof is never read.
+    for field in message.field.iter().filter(|_| oneof.is_none()) {
+        builder = builder.field_attribute(format!("{path}.{}", field.name()), json_attribute(field));
     }
     builder
+}
+
+/// Returns the attribute that selects the functions in `json.rs` for a field.
+fn json_attribute(field: &FieldDescriptorProto) -> String {
+    let reader = match field.r#type() {
+        Type::Enum => {
+            let name = rust_path(field.type_name());
+            return format!(
+                "#[serde(serialize_with = \"crate::json::write_enum::<{name}, _>\", \
+                 deserialize_with = \"crate::json::read_enum::<{name}, _>\")]"
+            );
+        }
+        _ if field.label() == Label::Repeated => "read_or_default",
+        Type::Uint32 | Type::Uint64 | Type::Fixed64 if field.proto3_optional() => "read_optional_number",
+        Type::Uint32 | Type::Uint64 | Type::Fixed64 => "read_number",
+        _ => "read_or_default",
+    };
+    format!("#[serde(deserialize_with = \"crate::json::{reader}\")]")
 }
 
 /// Returns `lock_event::Kind` for `.palisade.v1.LockEvent.Kind`.

@@ -269,15 +269,11 @@ macro_rules! id16 {
             type Err = &'static str;
 
             fn from_str(text: &str) -> Result<Self, Self::Err> {
-                const INVALID: &str = "the ID must have 32 hexadecimal digits";
-                if text.len() != 32 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-                    return Err(INVALID);
-                }
                 let mut bytes = [0; 16];
-                for (at, byte) in bytes.iter_mut().enumerate() {
-                    *byte = u8::from_str_radix(&text[2 * at..2 * at + 2], 16).map_err(|_| INVALID)?;
+                match base16ct::mixed::decode(text, &mut bytes).map(<[u8]>::len) {
+                    Ok(16) => Ok(Self(bytes)),
+                    Ok(_) | Err(_) => Err("the ID must have 32 hexadecimal digits"),
                 }
-                Ok(Self(bytes))
             }
         }
     };

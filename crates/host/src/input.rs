@@ -5,6 +5,8 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
+use zeroize::Zeroizing;
+
 /// Maximum size of a context, a key, or a file with certificates. A bundle of all public authorities has 0.3 MiB.
 pub const TEXT_BYTES_MAX: u64 = 4 << 20;
 
@@ -16,44 +18,23 @@ pub fn read_text(path: &Path) -> io::Result<String> {
 /// Reads a small text, and stops as soon as it exceeds [`TEXT_BYTES_MAX`]. See [`decode_text`].
 pub fn read_text_from(source: impl Read) -> io::Result<String> {
     // A key fits, so a growing buffer leaves no copies of it in memory.
-    let mut bytes = Vec::with_capacity(4 << 10);
+    let mut bytes = Zeroizing::new(Vec::with_capacity(4 << 10));
     if source.take(TEXT_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > TEXT_BYTES_MAX {
         let why = format!("the file is larger than {} MiB; check its path", TEXT_BYTES_MAX >> 20);
         return Err(io::Error::new(ErrorKind::FileTooLarge, why));
     }
-    decode_text(bytes)
+    decode_text(&bytes)
 }
 
-/// Decodes UTF-8 or UTF-16, and removes a byte order mark.
-pub fn decode_text(bytes: Vec<u8>) -> io::Result<String> {
-    let text = match utf16_unit(&bytes) {
-        Some(unit) => {
-            let (pairs, rest) = bytes.as_chunks();
-            let decoded = char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<_, _>>();
-            decoded.ok().filter(|_| rest.is_empty())
-        }
-        None => String::from_utf8(bytes).ok(),
-    };
-    let mut text =
-        text.ok_or_else(|| io::Error::new(ErrorKind::InvalidData, "it is not text in UTF-8 or UTF-16"))?;
-    if text.starts_with('\u{feff}') {
-        text.remove(0);
+/// Decodes UTF-8, or UTF-16 with a byte order mark, and removes the mark.
+pub fn decode_text(bytes: &[u8]) -> io::Result<String> {
+    let (text, _, has_errors) = encoding_rs::UTF_8.decode(bytes);
+    // UTF-16 without a mark is valid UTF-8 too, with a zero after each letter.
+    if has_errors || text.contains('\0') {
+        let why = "it is not text in UTF-8, or in UTF-16 with a byte order mark; save it as UTF-8";
+        return Err(io::Error::new(ErrorKind::InvalidData, why));
     }
-    Ok(text)
-}
-
-/// Returns whether a text with this beginning is UTF-16.
-pub fn is_utf16(start: &[u8]) -> bool {
-    utf16_unit(start).is_some()
-}
-
-/// Returns how to read two bytes, if the text begins with a byte order mark or an ASCII character in UTF-16.
-fn utf16_unit(start: &[u8]) -> Option<fn([u8; 2]) -> u16> {
-    match start {
-        [0xff, 0xfe, ..] | [1..0x80, 0, ..] => Some(u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, 1..0x80, ..] => Some(u16::from_be_bytes),
-        _ => None,
-    }
+    Ok(text.into_owned())
 }
 
 /// Returns the items of a list in which commas, blanks or both separate them.
@@ -86,16 +67,24 @@ pub fn addresses(texts: &[String], has_tls: bool) -> Vec<String> {
 mod tests {
     use super::*;
 
+    fn utf16(text: &str, unit: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        text.encode_utf16().flat_map(unit).collect()
+    }
+
     #[test]
     fn each_encoding_gives_the_same_text() {
-        for mark in ["", "\u{feff}"] {
-            let text = format!("{mark}{{\"é\": 1}}");
-            let utf16 = |unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect();
-            for bytes in [text.clone().into_bytes(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
-                assert_eq!(decode_text(bytes).unwrap(), "{\"é\": 1}");
-            }
+        let (text, marked) = ("{\"é\": 1}", "\u{feff}{\"é\": 1}");
+        for bytes in [text.into(), marked.into(), utf16(marked, u16::to_le_bytes), utf16(marked, u16::to_be_bytes)] {
+            assert_eq!(decode_text(&bytes).unwrap(), text);
         }
-        assert!(decode_text(b"caf\xe9".to_vec()).is_err() && decode_text(b"\xff\xfea".to_vec()).is_err());
+    }
+
+    #[test]
+    fn the_error_for_other_bytes_names_the_encodings() {
+        for bytes in [&b"caf\xe9"[..], b"\xff\xfea", &utf16("{}", u16::to_le_bytes)] {
+            let why = decode_text(bytes).unwrap_err().to_string();
+            assert!(why.contains("UTF-8") && why.contains("UTF-16"), "{why}");
+        }
     }
 
     #[test]

@@ -2,8 +2,12 @@
 //!
 //! Unlike in protobuf's standard JSON mapping, 64-bit integers are JSON numbers. Tokens, session IDs and log indexes are
 //! below 2^53, so JavaScript reads them exactly. Enums are lowercase strings, and `null` stands for an unspecified value.
-//! Responses include the fields that have their default value.
+//! Responses include the fields that have their default value. In a request, `null` stands for a missing field, and `5000.0` for
+//! `5000`, because that is how many languages write them.
 
+use std::fmt;
+
+use serde::de::{Error, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
@@ -12,6 +16,8 @@ use crate::v1;
 
 /// An unknown name must be this similar to a known one to be treated as a typing mistake. 1 means equal.
 const SIMILARITY_MIN: f64 = 0.7;
+/// Above this number, a number with a decimal point may have been rounded.
+const EXACT_MAX: f64 = 9_007_199_254_740_991.0;
 
 /// Writes an enum field as the name of its value, or as `null` if the value is unspecified or unknown. `prost` stores
 /// the field as a number, so serde would write that number otherwise.
@@ -27,6 +33,48 @@ pub(crate) fn read_enum<'de, E: Into<i32> + Deserialize<'de>, D: Deserializer<'d
     from: D,
 ) -> Result<i32, D::Error> {
     Ok(Option::<E>::deserialize(from)?.map_or(0, Into::into))
+}
+
+pub(crate) fn read_or_default<'de, T: Default + Deserialize<'de>, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
+    Ok(Option::deserialize(from)?.unwrap_or_default())
+}
+
+pub(crate) fn read_number<'de, T: Default + TryFrom<u64>, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
+    Ok(read_optional_number(from)?.unwrap_or_default())
+}
+
+pub(crate) fn read_optional_number<'de, T: TryFrom<u64>, D: Deserializer<'de>>(from: D) -> Result<Option<T>, D::Error> {
+    let narrow = |number| T::try_from(number).map_err(|_| Error::custom(format!("{number} is too large")));
+    from.deserialize_option(WholeNumber)?.map(narrow).transpose()
+}
+
+struct WholeNumber;
+
+impl<'de> Visitor<'de> for WholeNumber {
+    type Value = Option<u64>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a whole number that isn't negative")
+    }
+
+    fn visit_none<E: Error>(self) -> Result<Self::Value, E> {
+        Ok(None)
+    }
+
+    fn visit_some<D: Deserializer<'de>>(self, from: D) -> Result<Self::Value, D::Error> {
+        from.deserialize_u64(self)
+    }
+
+    fn visit_u64<E: Error>(self, number: u64) -> Result<Self::Value, E> {
+        Ok(Some(number))
+    }
+
+    fn visit_f64<E: Error>(self, number: f64) -> Result<Self::Value, E> {
+        if number.fract() != 0.0 || !(0.0..=EXACT_MAX).contains(&number) {
+            return Err(E::invalid_value(Unexpected::Float(number), &self));
+        }
+        Ok(Some(number as u64))
+    }
 }
 
 /// Makes the error of a JSON parser easier to understand: for an unknown field or enum value, it suggests the most similar one.

@@ -13,7 +13,7 @@ const PATH: &str = "/contexts/fuzz.json";
 const SECRET: &str = "7f3a91c2";
 
 pub(super) fn run(input: &[u8]) -> Accepted {
-    let text = decode_text(input.to_vec()).ok()?;
+    let text = decode_text(input).ok()?;
     let context = Context::parse(&text, Path::new(PATH)).map_err(|error| check_error(&text, &error)).ok()?;
     let endpoints: BTreeSet<_> = context.endpoints.iter().collect();
     assert_eq!(endpoints.len(), context.endpoints.len(), "an endpoint is repeated");

@@ -184,6 +184,5 @@ fn check_error(error: &v1::Error) {
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
     let texts = scenario::request_texts().map(|(_, text)| text).chain(OTHER_SEEDS.lines());
-    let utf16 = r#"{"lock":"c","capacity":2}"#.encode_utf16().flat_map(u16::to_le_bytes);
-    texts.map(Vec::from).chain(["set_capacity ".bytes().chain(utf16).collect()]).collect()
+    texts.map(Vec::from).collect()
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use jiff::Timestamp;
 use palisade_core::ids::{
     AcquisitionId, ClientName, LockName, Millis, RequestNumber, SessionId, Slot, WallTime,
 };
@@ -233,20 +234,12 @@ pub fn holder_from(holder: &v1::Holder) -> Result<HolderView, BadArgument> {
 
 /// Formats a wall clock time for people: RFC 3339 in UTC, in seconds.
 pub fn wall_time(at: WallTime) -> String {
-    let seconds = at.0 / 1_000_000;
-    let (days, second_of_day) = (seconds / 86_400, seconds % 86_400);
-    // This is Howard Hinnant's algorithm `civil_from_days`. It counts in eras of 400 years (146,097 days), and starts each
-    // year on March 1, so that the leap day comes last. 719,468 is the number of days from 0000-03-01 to 1970-01-01.
-    let shifted = days + 719_468;
-    let (era, day_of_era) = (shifted / 146_097, shifted % 146_097);
-    let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month_from_march = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
-    let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
-    let year = era * 400 + year_of_era + u64::from(month <= 2);
-    let (hour, minute, second) = (second_of_day / 3_600, second_of_day / 60 % 60, second_of_day % 60);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
+    format!("{:.0}", timestamp(at))
+}
+
+/// Converts a wall clock time. One after the year 9999 can only come from a wrong clock, and becomes the latest possible time.
+pub fn timestamp(at: WallTime) -> Timestamp {
+    at.0.try_into().ok().and_then(|micros| Timestamp::from_microsecond(micros).ok()).unwrap_or(Timestamp::MAX)
 }
 
 /// Formats a duration for error messages, without fractions: in days (from 2 days), hours, seconds or milliseconds.

@@ -2,17 +2,12 @@
 
 use axum::body::{Body, Bytes, to_bytes};
 use axum::http::{HeaderMap, header};
-use palisade_host::input::decode_text;
 use palisade_proto::{json as proto_json, v1};
-use serde::de::{DeserializeOwned, Deserializer};
-use serde_json::Value;
+use serde::de::DeserializeOwned;
 
 use super::Api;
 use crate::error;
 use crate::security::access::Access;
-
-/// Above this number, a number with a decimal point may have been rounded.
-const EXACT_MAX: f64 = 9_007_199_254_740_991.0;
 
 /// Sequencers and access tokens are longer than this, and the names of fields and variants are shorter.
 const QUOTED_BYTES_MAX: usize = 64;
@@ -59,14 +54,10 @@ pub(crate) enum Input<'a> {
 impl Input<'_> {
     pub(super) fn read<T: DeserializeOwned>(self) -> Result<T, v1::Error> {
         let read = match self {
-            Self::Json(bytes) => match serde_json::from_slice(bytes) {
-                Ok(request) => Ok(request),
-                // The second attempt would take the last of the two values.
-                Err(error) if error.to_string().starts_with("duplicate field") => Err(error.to_string()),
-                Err(_) => read_tolerantly(bytes),
-            },
+            Self::Json(bytes) => parse_json(bytes),
             Self::Query(text) => {
-                with_field_names(serde_urlencoded::Deserializer::new(form_urlencoded::parse(text.as_bytes())))
+                let query = serde_urlencoded::Deserializer::new(form_urlencoded::parse(text.as_bytes()));
+                serde_path_to_error::deserialize(query).map_err(|error| with_field_name(&error))
             }
         };
         read.map_err(error::bad_argument)
@@ -84,46 +75,23 @@ impl Input<'_> {
     }
 }
 
-/// Also accepts a byte order mark, UTF-16, `null` for a missing field, and `5000.0` for `5000`. This is slower.
-fn read_tolerantly<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    let mut value = parse_json(bytes)?;
-    simplify(&mut value);
-    with_field_names(value)
+/// Parses JSON in UTF-8, which may begin with a byte order mark.
+pub(super) fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    let malformed = |why: &serde_json::Error| format!("the body is not JSON in UTF-8: {why}");
+    let mut json = serde_json::Deserializer::from_slice(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes));
+    let value = serde_path_to_error::deserialize(&mut json).map_err(|error| {
+        if error.inner().is_data() { with_field_name(&error) } else { malformed(error.inner()) }
+    })?;
+    json.end().map_err(|why| malformed(&why))?;
+    Ok(value)
 }
 
-/// Parses JSON in UTF-8 or UTF-16, and keeps each `null`.
-pub(super) fn parse_json(bytes: &[u8]) -> Result<Value, String> {
-    let text = decode_text(bytes.to_vec()).map_err(|why| format!("could not read the body: {why}"))?;
-    serde_json::from_str(&text).map_err(|why| format!("the body is not JSON: {why}"))
-}
-
-fn simplify(value: &mut Value) {
-    match value {
-        Value::Object(fields) => {
-            fields.retain(|_, field| !field.is_null());
-            fields.values_mut().for_each(simplify);
-        }
-        Value::Array(items) => items.iter_mut().for_each(simplify),
-        Value::Number(number) if number.is_f64() => {
-            if let Some(whole) =
-                number.as_f64().filter(|number| number.fract() == 0.0 && number.abs() <= EXACT_MAX)
-            {
-                *number = (whole as i64).into();
-            }
-        }
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
+fn with_field_name(error: &serde_path_to_error::Error<impl ToString>) -> String {
+    let why = without_credentials(&error.inner().to_string());
+    match why.starts_with("unknown field") || error.path().iter().len() == 0 {
+        true => proto_json::explain(&why),
+        false => format!("{}: {}", error.path(), proto_json::explain(&why)),
     }
-}
-
-/// Reads a request. An error names its field.
-fn with_field_names<'de, T: DeserializeOwned>(from: impl Deserializer<'de>) -> Result<T, String> {
-    serde_path_to_error::deserialize(from).map_err(|error| {
-        let why = without_credentials(&error.inner().to_string());
-        match why.starts_with("unknown field") || error.path().iter().len() == 0 {
-            true => proto_json::explain(&why),
-            false => format!("{}: {}", error.path(), proto_json::explain(&why)),
-        }
-    })
 }
 
 /// Serde quotes an invalid value, which may be a credential in the wrong field. Callers often log these errors.
@@ -173,7 +141,11 @@ mod tests {
             (r#"{"wait_ms": 1e17}"#, "wait_ms: "),
             (r#"{"locks": [{}, {"slots": "2"}]}"#, "locks[1].slots: "),
             (r#"{"task": "a", "task": "b"}"#, "duplicate field `task`"),
-            (r#"{"task": "a",}"#, "the body is not JSON: trailing comma"),
+            (r#"{"task": "a",}"#, "the body is not JSON in UTF-8: trailing comma"),
+            (r#"{"task": "a"} {}"#, "the body is not JSON in UTF-8: trailing characters"),
+            ("{\0}\0", "the body is not JSON in UTF-8"),
+            (r#"{"wait_ms": -1}"#, "wait_ms: "),
+            (r#"{"locks": [{"slots": 4294967296}]}"#, "locks[0].slots: "),
         ] {
             assert!(read(body).is_err_and(|why| why.starts_with(start)), "{:?}", read(body));
         }

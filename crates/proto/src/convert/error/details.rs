@@ -4,25 +4,16 @@
 //! `RetryInfo`, which gRPC clients without knowledge of Palisade understand.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use prost::Message;
 use tonic::Status;
+use tonic_types::pb::{RetryInfo, Status as RpcStatus};
 
 use super::{error_code, facts};
 use crate::v1;
 
-/// `google.rpc.Status`, the standard container for error details.
-#[derive(Clone, PartialEq, Message)]
-struct RpcStatus {
-    #[prost(int32, tag = "1")]
-    code: i32,
-    #[prost(string, tag = "2")]
-    message: String,
-    #[prost(message, repeated, tag = "3")]
-    details: Vec<prost_types::Any>,
-}
-
-/// `google.rpc.ErrorInfo`.
+/// `google.rpc.ErrorInfo`. The one in `tonic_types` writes its metadata in random order, with which a simulation couldn't be replayed.
 #[derive(Clone, PartialEq, Message)]
 struct ErrorInfo {
     #[prost(string, tag = "1")]
@@ -31,13 +22,6 @@ struct ErrorInfo {
     domain: String,
     #[prost(btree_map = "string, string", tag = "3")]
     metadata: BTreeMap<String, String>,
-}
-
-/// `google.rpc.RetryInfo`.
-#[derive(Clone, PartialEq, Message)]
-struct RetryInfo {
-    #[prost(message, optional, tag = "1")]
-    retry_delay: Option<prost_types::Duration>,
 }
 
 const ERROR_URL: &str = "type.googleapis.com/palisade.v1.Error";
@@ -54,10 +38,8 @@ pub fn status_of(error: &v1::Error) -> Status {
     let info = ErrorInfo { reason: error.name.clone(), domain: DOMAIN.to_owned(), metadata };
     let mut details = vec![any(ERROR_URL, error), any(INFO_URL, &info)];
     if error.retry_after_ms > 0 {
-        let seconds = i64::try_from(error.retry_after_ms / 1_000).unwrap_or(i64::MAX);
-        let nanos = i32::try_from(error.retry_after_ms % 1_000).unwrap_or(0) * 1_000_000;
-        let retry = RetryInfo { retry_delay: Some(prost_types::Duration { seconds, nanos }) };
-        details.push(any(RETRY_URL, &retry));
+        let retry_delay = Duration::from_millis(error.retry_after_ms).try_into().ok();
+        details.push(any(RETRY_URL, &RetryInfo { retry_delay }));
     }
     let status = RpcStatus { code: code as i32, message: message.clone(), details };
     Status::with_details(code, message, status.encode_to_vec().into())

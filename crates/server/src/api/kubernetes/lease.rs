@@ -2,8 +2,8 @@
 //!
 //! Unless the lock is free, `renewTime` is the current time. So candidates never decide that a lease has expired; only the cluster does.
 
-use std::time::{Duration, UNIX_EPOCH};
-
+use palisade_core::ids::WallTime;
+use palisade_proto::convert::common;
 use palisade_proto::v1;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -15,8 +15,6 @@ pub(super) const VERSION: &str = "coordination.k8s.io/v1";
 const PREFIX: &str = "kube/";
 /// The duration that a Lease shows if its holder didn't use this API. It is Kubernetes' usual one.
 const SECONDS_DEFAULT: u32 = 15;
-/// The last time that RFC 3339 can write.
-const TIME_US_MAX: u64 = 253_402_300_799_000_000;
 
 #[derive(Clone)]
 pub(in crate::api) struct LeaseName {
@@ -169,8 +167,7 @@ impl Lease {
 }
 
 fn timestamp(microseconds: u64) -> String {
-    humantime::format_rfc3339_micros(UNIX_EPOCH + Duration::from_micros(microseconds.min(TIME_US_MAX)))
-        .to_string()
+    format!("{:.6}", common::timestamp(WallTime(microseconds)))
 }
 
 /// Returns the table that `kubectl get` prints.

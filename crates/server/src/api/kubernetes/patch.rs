@@ -4,7 +4,8 @@
 //! writer, so such a patch must show in another way which hold it means.
 
 use axum::http::StatusCode;
-use serde::Deserialize;
+use json_patch::jsonptr::Pointer;
+use json_patch::{AddOperation, PatchOperation, ReplaceOperation, TestOperation, merge};
 use serde_json::{Map, Value, json};
 
 use super::Status;
@@ -46,28 +47,8 @@ impl PatchType {
     }
 }
 
-#[derive(Clone, Copy, Deserialize, PartialEq, Eq)]
-#[serde(rename_all = "lowercase")]
-enum Verb {
-    Add,
-    Replace,
-    Remove,
-    Copy,
-    Move,
-    Test,
-}
-
-#[derive(Deserialize)]
-pub(in crate::api) struct Operation {
-    op: Verb,
-    path: String,
-    from: Option<String>,
-    #[serde(default)]
-    value: Value,
-}
-
 pub(in crate::api) enum Patch {
-    Operations(Vec<Operation>),
+    Operations(Vec<PatchOperation>),
     Fields(Value),
 }
 
@@ -78,7 +59,7 @@ impl Patch {
         if patch_type != PatchType::Json {
             return check_fields(&value).map(|()| Self::Fields(value));
         }
-        let operations: Vec<Operation> =
+        let operations: Vec<PatchOperation> =
             serde_json::from_value(value).map_err(|why| malformed(why.to_string()))?;
         if operations.len() > OPERATIONS_MAX {
             let count = operations.len();
@@ -99,7 +80,7 @@ impl Patch {
         let mut lease = current.clone();
         match self {
             Self::Fields(fields) => merge(&mut lease, fields),
-            Self::Operations(operations) => operations.iter().try_for_each(|each| each.apply(&mut lease))?,
+            Self::Operations(operations) => operations.iter().try_for_each(|each| apply(each, &mut lease))?,
         }
         if !self.names(HOLDER) && !self.names(RENEW_TIME) {
             return Err(Status::invalid(
@@ -112,11 +93,11 @@ impl Patch {
             && self.names(SECONDS)
             && lease.pointer(SECONDS) == Some(&json!(1))
         {
-            *field(&mut lease, HOLDER)? = Value::Null;
+            merge(&mut lease, &json!({ "spec": { "holderIdentity": null } }));
         }
         let names_version = self.names(VERSION) && !text(&lease, VERSION).is_empty();
         if text(&lease, VERSION).is_empty() {
-            *field(&mut lease, VERSION)? = text(current, VERSION).into();
+            merge(&mut lease, &json!({ "metadata": { "resourceVersion": text(current, VERSION) } }));
         }
         let wanted = body::decode(Format::Json, lease.to_string().as_bytes())?;
         let holder = text(current, HOLDER);
@@ -145,7 +126,7 @@ impl Patch {
     /// Returns whether the patch says who writes it. A release only does so if it tests the holder first.
     fn names_writer(&self, wanted: &WantedLease, holder: &str) -> bool {
         let tests_holder =
-            |each: &Operation| each.op == Verb::Test && each.path == HOLDER && each.value == holder;
+            |each: &PatchOperation| matches!(each, PatchOperation::Test(test) if test.path == HOLDER && test.value == holder);
         (self.names(HOLDER) && !wanted.identity().is_empty())
             || matches!(self, Self::Operations(operations) if operations.iter().any(tests_holder))
     }
@@ -155,42 +136,51 @@ impl Patch {
         match self {
             Self::Fields(fields) => fields.pointer(path).is_some(),
             Self::Operations(operations) => operations.iter().any(|each| {
-                path.strip_prefix(&each.path).and_then(|rest| each.value.pointer(rest)).is_some()
+                path.strip_prefix(each.path().as_str()).and_then(|rest| value_of(each).pointer(rest)).is_some()
             }),
         }
     }
 }
 
-impl Operation {
-    /// Treats a missing field like `null`. A node doesn't store every field, so one that the writer expects can be missing.
-    fn apply(&self, lease: &mut Value) -> Result<(), Status> {
-        let value = match self.op {
-            Verb::Add | Verb::Replace => self.value.clone(),
-            Verb::Remove => Value::Null,
-            Verb::Copy => self.source(lease)?.clone(),
-            Verb::Move => self.source(lease)?.take(),
-            Verb::Test => return self.test(lease),
-        };
-        *field(lease, &self.path)? = value;
-        Ok(())
+fn value_of(operation: &PatchOperation) -> &Value {
+    match operation {
+        PatchOperation::Add(AddOperation { value, .. })
+        | PatchOperation::Replace(ReplaceOperation { value, .. })
+        | PatchOperation::Test(TestOperation { value, .. }) => value,
+        PatchOperation::Remove(_) | PatchOperation::Copy(_) | PatchOperation::Move(_) => &Value::Null,
     }
+}
 
-    /// Refuses objects and lists, because each copy of one could double the size of the Lease.
-    fn source<'a>(&self, lease: &'a mut Value) -> Result<&'a mut Value, Status> {
-        let found = self.from.as_ref().and_then(|from| lease.pointer_mut(from));
-        found
-            .filter(|value| value.is_string() || value.is_number())
-            .ok_or_else(|| Status::invalid("`from` must be the path of a text or a number in the Lease"))
+/// Unlike `json_patch::patch`, this treats a missing field like `null`. A node doesn't store every field, so one that the writer
+/// expects can be missing.
+fn apply(operation: &PatchOperation, lease: &mut Value) -> Result<(), Status> {
+    let path = operation.path();
+    let invalid = || Status::invalid(format!("{:?} is not the path of a field in a Lease", path.as_str()));
+    if !(1..=PATH_PARTS_MAX).contains(&path.count()) {
+        return Err(invalid());
     }
+    let value = match operation {
+        PatchOperation::Test(test) => return compare(test, lease),
+        PatchOperation::Copy(copy) => source(&copy.from, lease)?.clone(),
+        PatchOperation::Move(moved) => source(&moved.from, lease)?.take(),
+        other => value_of(other).clone(),
+    };
+    path.assign(lease, value).map(drop).map_err(|_| invalid())
+}
 
-    fn test(&self, lease: &Value) -> Result<(), Status> {
-        let is_equal = match lease.pointer(&self.path) {
-            Some(found) => *found == self.value,
-            None => self.value.is_null() || self.value == "",
-        };
-        let failed = || Status::conflict(format!("the test of {:?} failed; read the Lease again", self.path));
-        is_equal.then_some(()).ok_or_else(failed)
-    }
+/// Refuses objects and lists, because each copy of one could double the size of the Lease.
+fn source<'a>(from: &Pointer, lease: &'a mut Value) -> Result<&'a mut Value, Status> {
+    let found = lease.pointer_mut(from.as_str()).filter(|value| value.is_string() || value.is_number());
+    found.ok_or_else(|| Status::invalid("`from` must be the path of a text or a number in the Lease"))
+}
+
+fn compare(test: &TestOperation, lease: &Value) -> Result<(), Status> {
+    let path = test.path.as_str();
+    let is_equal = match lease.pointer(path) {
+        Some(found) => *found == test.value,
+        None => test.value.is_null() || test.value == "",
+    };
+    is_equal.then_some(()).ok_or_else(|| Status::conflict(format!("the test of {path:?} failed; read the Lease again")))
 }
 
 fn check_fields(patch: &Value) -> Result<(), Status> {
@@ -204,36 +194,6 @@ fn check_fields(patch: &Value) -> Result<(), Status> {
         }
         None => Ok(()),
     }
-}
-
-/// Keeps a `null`, which the Lease's reader takes for a missing field.
-fn merge(target: &mut Value, patch: &Value) {
-    match (target, patch) {
-        (Value::Object(fields), Value::Object(changes)) => {
-            for (name, change) in changes {
-                merge(fields.entry(name).or_insert(Value::Null), change);
-            }
-        }
-        (target, _) => *target = patch.clone(),
-    }
-}
-
-/// Returns the field at a JSON pointer, and adds it if it is missing.
-fn field<'a>(lease: &'a mut Value, path: &str) -> Result<&'a mut Value, Status> {
-    let invalid = || Status::invalid(format!("{path:?} is not the path of a field in a Lease"));
-    let parts = path.strip_prefix('/').ok_or_else(invalid)?.split('/');
-    if parts.clone().count() > PATH_PARTS_MAX {
-        return Err(invalid());
-    }
-    let mut found = lease;
-    for part in parts {
-        if found.is_null() {
-            *found = json!({});
-        }
-        let name = part.replace("~1", "/").replace("~0", "~");
-        found = found.as_object_mut().ok_or_else(invalid)?.entry(name).or_insert(Value::Null);
-    }
-    Ok(found)
 }
 
 fn text<'a>(lease: &'a Value, path: &str) -> &'a str {

@@ -47,7 +47,7 @@ impl Sender {
     pub(super) fn has_acquired(&self, notes: &Notes) -> bool {
         match &notes.process {
             Some(_) => self.process == notes.process,
-            // A node of the release b73de67 stores no process.
+            // The holder sent no process ID, or its hold was stored by the release b73de67.
             None => self.token.is_some(),
         }
     }

@@ -35,7 +35,7 @@ impl Secret {
             filled.expect("HKDF-SHA256 can produce 32 bytes");
             key
         };
-        let id: String = derive("id")[..4].iter().map(|byte| format!("{byte:02x}")).collect();
+        let id = base16ct::lower::encode_string(&derive("id")[..4]);
         let authority = |port: &str| {
             // One in 4 billion derived values is too large for a P-256 key. In that case, derive another one.
             let mut attempts = (0..).map(|attempt| derive(&format!("{port} authority {attempt}")));

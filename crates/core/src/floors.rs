@@ -15,7 +15,6 @@ use crate::lock::SlotState;
 use crate::table::LockTable;
 use crate::token::Token;
 
-
 /// The state of a slot, which determines its token floor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FloorState {

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::Millis;
 
-
 /// Maximum length of a lock name in bytes (docs/internals/spec.md, section 12).
 pub const NAME_BYTES_MAX: usize = 512;
 /// Maximum length of a client name in bytes. Client names are shown in tables and included in sequencers.

@@ -14,7 +14,6 @@ use crate::reply::EndReason;
 use crate::small_map::SmallMap;
 use crate::token::Token;
 
-
 /// A lock that is held, in lock-delay, or waited for. Other locks aren't stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lock {

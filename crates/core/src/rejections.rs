@@ -11,7 +11,6 @@ use crate::ids::{AcquisitionId, ClientName, LockName, Slot, WallTime};
 use crate::limits::{REPORTED_HOLDERS_MAX, TOKEN_MAX};
 use crate::token::Token;
 
-
 /// A holder whose token was rejected because it is outdated.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct StaleHolder {

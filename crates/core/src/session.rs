@@ -17,7 +17,6 @@ use crate::mode::Mode;
 use crate::reply::{EndReason, Refusal};
 use crate::token::Token;
 
-
 /// A client process's registration with the cluster. It owns the locks of that process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Session {

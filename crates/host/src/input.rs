@@ -74,7 +74,9 @@ mod tests {
     #[test]
     fn each_encoding_gives_the_same_text() {
         let (text, marked) = ("{\"é\": 1}", "\u{feff}{\"é\": 1}");
-        for bytes in [text.into(), marked.into(), utf16(marked, u16::to_le_bytes), utf16(marked, u16::to_be_bytes)] {
+        for bytes in
+            [text.into(), marked.into(), utf16(marked, u16::to_le_bytes), utf16(marked, u16::to_be_bytes)]
+        {
             assert_eq!(decode_text(&bytes).unwrap(), text);
         }
     }

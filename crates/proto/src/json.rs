@@ -35,15 +35,21 @@ pub(crate) fn read_enum<'de, E: Into<i32> + Deserialize<'de>, D: Deserializer<'d
     Ok(Option::<E>::deserialize(from)?.map_or(0, Into::into))
 }
 
-pub(crate) fn read_or_default<'de, T: Default + Deserialize<'de>, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
+pub(crate) fn read_or_default<'de, T: Default + Deserialize<'de>, D: Deserializer<'de>>(
+    from: D,
+) -> Result<T, D::Error> {
     Ok(Option::deserialize(from)?.unwrap_or_default())
 }
 
-pub(crate) fn read_number<'de, T: Default + TryFrom<u64>, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
+pub(crate) fn read_number<'de, T: Default + TryFrom<u64>, D: Deserializer<'de>>(
+    from: D,
+) -> Result<T, D::Error> {
     Ok(read_optional_number(from)?.unwrap_or_default())
 }
 
-pub(crate) fn read_optional_number<'de, T: TryFrom<u64>, D: Deserializer<'de>>(from: D) -> Result<Option<T>, D::Error> {
+pub(crate) fn read_optional_number<'de, T: TryFrom<u64>, D: Deserializer<'de>>(
+    from: D,
+) -> Result<Option<T>, D::Error> {
     let narrow = |number| T::try_from(number).map_err(|_| Error::custom(format!("{number} is too large")));
     from.deserialize_option(WholeNumber)?.map(narrow).transpose()
 }

@@ -104,7 +104,7 @@ async fn debug_output_omits_the_sequencer() {
     let text = held.sequencer().await.unwrap();
     let verified = send(&SequencerLayer::http_rpc(client, name("orders")), &text).await.unwrap();
     let item = v1::CheckItem { sequencer: text.clone(), ..v1::CheckItem::default() };
-    let claim = palisade_proto::convert::sequencer::check_item(&item);
+    let claim = palisade_proto::convert::sequencer::claim(&item);
     let shown = format!("{held:?} {verified:?} {item:?} {claim:?} {:?}", sequencer_text::parse(&text));
     assert!(text.split('.').all(|part| !shown.contains(part)), "{shown}");
 }

@@ -139,12 +139,13 @@ impl Session for StreamSession {
             // `verify` has already checked the signature. So the request names the grant by its fields, without the sequencer.
             sequencer: String::new(),
             lock: grant.lock.clone(),
-            slot: guard.slot().0,
+            slot: Some(guard.slot().0),
             mode: v1::Mode::Exclusive.into(),
             token: grant.token,
             session: acquisition.session.0,
             number: acquisition.number.0,
             grant_index: guard.grant_index(),
+            ..v1::CheckItem::default()
         };
         let results = self.client.check_all(vec![item]).await?;
         Ok(results.first().is_some_and(|result| result.state() == v1::check_result::State::Current))

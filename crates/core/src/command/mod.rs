@@ -38,7 +38,6 @@ pub use self::holder::{
 };
 pub use self::restore::{BackupItem, ItemName, ItemValue, JobPart, JobState, Restore};
 
-
 /// One entry of the log. The codec writes a format version before it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Envelope {

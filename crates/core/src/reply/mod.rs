@@ -21,7 +21,6 @@ use crate::mode::Mode;
 use crate::payload::Payload;
 use crate::token::Token;
 
-
 /// The result of one command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {

@@ -97,7 +97,6 @@ use crate::span::{Span, SpanKind};
 use crate::token::TokenBase;
 use crate::usage::Usages;
 
-
 /// The complete replicated state of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]

@@ -101,11 +101,18 @@ impl<'de> Visitor<'de> for TableVisitor {
 }
 
 /// Returns one part of each job that has it.
-fn job_parts<'a, T>(jobs: &'a Jobs, part: fn(&'a Jobs, &LockName) -> Option<&'a T>) -> BTreeMap<&'a LockName, &'a T> {
+fn job_parts<'a, T>(
+    jobs: &'a Jobs,
+    part: fn(&'a Jobs, &LockName) -> Option<&'a T>,
+) -> BTreeMap<&'a LockName, &'a T> {
     jobs.locks().filter_map(|lock| Some((lock, part(jobs, lock)?))).collect()
 }
 
-fn add_job_parts<T>(table: &mut LockTable, parts: BTreeMap<LockName, T>, field: fn(&mut Job) -> &mut Option<T>) {
+fn add_job_parts<T>(
+    table: &mut LockTable,
+    parts: BTreeMap<LockName, T>,
+    field: fn(&mut Job) -> &mut Option<T>,
+) {
     let jobs = Arc::make_mut(&mut table.jobs);
     for (lock, part) in parts {
         *field(jobs.entry(&lock)) = Some(part);

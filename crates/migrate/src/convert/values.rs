@@ -1,5 +1,6 @@
 //! Converts numbers, names and other small values.
 
+use super::MIGRATED_TOKEN_BASE;
 use anyhow::{Context, Result};
 use earlier as old;
 use palisade_core::ids::{self, NameError, is_invisible};
@@ -7,7 +8,6 @@ use palisade_core::mode::Mode;
 use palisade_core::payload::Payload;
 use palisade_core::reply::EndReason;
 use palisade_core::token::Token;
-use super::MIGRATED_TOKEN_BASE;
 
 /// An old type that has a successor.
 pub(super) trait Convert {

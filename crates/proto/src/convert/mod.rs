@@ -13,7 +13,6 @@
 pub mod access;
 pub mod admin;
 pub mod backup;
-mod backup_jobs;
 mod bad_argument;
 pub mod common;
 pub mod error;
@@ -29,4 +28,3 @@ pub mod view;
 pub mod watch;
 
 pub use self::error::{BadArgument, ErrorName, error_code};
-

@@ -72,7 +72,8 @@ pub fn claim(item: &v1::CheckItem) -> Result<Claim, BadArgument> {
         return Ok(Claim::Sequencer(item.sequencer.clone()));
     }
     let presented = ClaimedHold {
-        lock: lock.ok_or_else(|| BadArgument::new("the item needs either a sequencer or the details of a grant"))?,
+        lock: lock
+            .ok_or_else(|| BadArgument::new("the item needs either a sequencer or the details of a grant"))?,
         slot: Slot(item.slot()),
         mode,
         token: common::token_from(item.token)?,

@@ -78,7 +78,8 @@ impl Input<'_> {
 /// Parses JSON in UTF-8, which may begin with a byte order mark.
 pub(super) fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     let malformed = |why: &serde_json::Error| format!("the body is not JSON in UTF-8: {why}");
-    let mut json = serde_json::Deserializer::from_slice(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes));
+    let mut json =
+        serde_json::Deserializer::from_slice(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes));
     let value = serde_path_to_error::deserialize(&mut json).map_err(|error| {
         if error.inner().is_data() { with_field_name(&error) } else { malformed(error.inner()) }
     })?;

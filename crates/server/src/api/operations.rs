@@ -40,9 +40,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::authenticate::{authenticated, grpc_caller};
 use super::http::json;
 use super::input::Input;
-use super::table::{
-    ApiMethod, HttpOperation, LeaderRequest, leader_request, operations, reply,
-};
+use super::table::{ApiMethod, HttpOperation, LeaderRequest, leader_request, operations, reply};
 use super::{Api, batch, observe, poll, simple, stream};
 use crate::coordinator::Call;
 use crate::coordinator::operation::{Limit, Load, Operation, WhileStalled};

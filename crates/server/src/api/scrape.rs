@@ -10,7 +10,11 @@ use crate::node_state::Authenticated;
 
 const CLASSIC_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-pub(super) async fn show_metrics(State(api): State<Api>, extensions: Extensions, headers: HeaderMap) -> Response {
+pub(super) async fn show_metrics(
+    State(api): State<Api>,
+    extensions: Extensions,
+    headers: HeaderMap,
+) -> Response {
     // Callers at the port for metrics have no credential.
     let rights = extensions.get::<Authenticated>().map(|known| api.state.rights_of(&known.caller));
     api.count_problems().await;

@@ -80,8 +80,7 @@ impl Call<'_> {
     pub(crate) fn backup(&self, request: &v1::BackupRequest) -> Option<Proposal> {
         let cursor = request.cursor.clone();
         self.read_in_background(move |coordinator, table| {
-            match coordinator.leader.running_backup.source(table, cursor.is_empty()).page(&cursor)
-            {
+            match coordinator.leader.running_backup.source(table, cursor.is_empty()).page(&cursor) {
                 Ok(page) => response::Result::Backup(page),
                 Err(bad) => response::Result::Error(bad.into()),
             }
@@ -162,7 +161,13 @@ impl BackupSource {
             Cursor::Incidents(before) => {
                 let lost: Vec<_> = history.expired_before(*before).take(PAGE_LINES_MAX).collect();
                 let cursors = lost.iter().map(|hold| Cursor::Incidents(Some(hold.number)));
-                cursors.zip(incidents_of(&self.table, &lost).into_iter().map(Line::Incident)).collect()
+                cursors
+                    .zip(
+                        incidents_of(&self.table, &lost)
+                            .into_iter()
+                            .map(|incident| Line::Incident(incident.into())),
+                    )
+                    .collect()
             }
             Cursor::OtherHolds(before) => {
                 let holds = history.others_before(*before).take(PAGE_LINES_MAX);
@@ -170,7 +175,7 @@ impl BackupSource {
                     .map(|hold| {
                         (
                             Cursor::OtherHolds(Some(hold.number)),
-                            Line::EndedHold(watch::ended_hold(hold, base)),
+                            Line::EndedHold(watch::ended_hold(hold, base).into()),
                         )
                     })
                     .collect()

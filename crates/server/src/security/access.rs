@@ -125,7 +125,9 @@ impl Locks<'_> {
                 let denied_unnamed = || report.stale.is_empty().then(|| denied_every_lock_in("")).flatten();
                 foreign.chain(accepted).find_map(denied_lock).or_else(denied_unnamed)
             }
-            Self::Unsigned(items) => items.iter().filter(|item| is_unsigned(item)).find_map(|item| denied_lock(&item.lock)),
+            Self::Unsigned(items) => {
+                items.iter().filter(|item| is_unsigned(item)).find_map(|item| denied_lock(&item.lock))
+            }
         }
     }
 }

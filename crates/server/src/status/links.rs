@@ -10,8 +10,8 @@ use palisade_proto::raft::v1::Padding;
 use palisade_proto::raft::v1::relay_client::RelayClient;
 use palisade_raft::PeerNode;
 use tokio::time::{Instant, timeout, timeout_at};
-use tonic::transport::Channel;
 use tonic::Request;
+use tonic::transport::Channel;
 
 use crate::monitoring::vitals::Links;
 use crate::node_state::NodeState;

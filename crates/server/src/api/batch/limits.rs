@@ -60,7 +60,10 @@ pub(super) fn admit(
 ///
 /// If an acquire request has left no result, its cancel request needs room for one. A session makes room only when an acquire
 /// request raises its `first_incomplete`. But a client may send no further one, or only some that it has no right for.
-pub(super) fn repeat_refused_cancels(batch: &v1::BatchRequest, failed: &mut Vec<v1::BatchFailure>) -> Vec<Op> {
+pub(super) fn repeat_refused_cancels(
+    batch: &v1::BatchRequest,
+    failed: &mut Vec<v1::BatchFailure>,
+) -> Vec<Op> {
     if failed.is_empty() {
         return Vec::new();
     }

@@ -19,9 +19,9 @@ use tokio::time::Instant;
 pub(crate) use self::limits::RELEASES_BYTES_MAX;
 pub(super) use self::limits::read_body;
 use self::request::Sent;
+use super::Api;
 use super::call::OpenedLease;
 use super::internal::{InternalStream, OnNewLeader, RESPONSE_WAIT};
-use super::Api;
 use crate::coordinator::operation::Limit;
 use crate::{error, stream};
 

@@ -61,7 +61,8 @@ pub(super) fn take_operations(batch: &mut v1::BatchRequest) -> Vec<Op> {
 }
 
 fn acquire_operation(batch: &v1::BatchRequest, acquire: v1::BatchAcquire) -> Op {
-    let v1::BatchAcquire { number, lock, wait, lock_delay_ms, capacity, mode, metadata, hold_max_ms, locks } = acquire;
+    let v1::BatchAcquire { number, lock, wait, lock_delay_ms, capacity, mode, metadata, hold_max_ms, locks } =
+        acquire;
     let part = |lock, mode| v1::LockPart { lock, mode, capacity, lock_delay_ms, ..Default::default() };
     let locks = if locks.is_empty() {
         vec![part(lock, mode)]

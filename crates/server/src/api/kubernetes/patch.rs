@@ -125,8 +125,7 @@ impl Patch {
 
     /// Returns whether the patch says who writes it. A release only does so if it tests the holder first.
     fn names_writer(&self, wanted: &WantedLease, holder: &str) -> bool {
-        let tests_holder =
-            |each: &PatchOperation| matches!(each, PatchOperation::Test(test) if test.path == HOLDER && test.value == holder);
+        let tests_holder = |each: &PatchOperation| matches!(each, PatchOperation::Test(test) if test.path == HOLDER && test.value == holder);
         (self.names(HOLDER) && !wanted.identity().is_empty())
             || matches!(self, Self::Operations(operations) if operations.iter().any(tests_holder))
     }
@@ -136,7 +135,9 @@ impl Patch {
         match self {
             Self::Fields(fields) => fields.pointer(path).is_some(),
             Self::Operations(operations) => operations.iter().any(|each| {
-                path.strip_prefix(each.path().as_str()).and_then(|rest| value_of(each).pointer(rest)).is_some()
+                path.strip_prefix(each.path().as_str())
+                    .and_then(|rest| value_of(each).pointer(rest))
+                    .is_some()
             }),
         }
     }
@@ -180,7 +181,9 @@ fn compare(test: &TestOperation, lease: &Value) -> Result<(), Status> {
         Some(found) => *found == test.value,
         None => test.value.is_null() || test.value == "",
     };
-    is_equal.then_some(()).ok_or_else(|| Status::conflict(format!("the test of {path:?} failed; read the Lease again")))
+    is_equal
+        .then_some(())
+        .ok_or_else(|| Status::conflict(format!("the test of {path:?} failed; read the Lease again")))
 }
 
 fn check_fields(patch: &Value) -> Result<(), Status> {

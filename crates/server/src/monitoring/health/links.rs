@@ -20,7 +20,11 @@ impl Survey {
     pub(super) fn client_address_problems(&self) -> impl Iterator<Item = Problem> {
         let affected = self.reachable().filter(|member| !member.report.client_address_problem.is_empty());
         affected.map(|member| {
-            Code::ClientAddress.of_member(member, member.report.client_address_problem.clone(), ADVERTISE_REACHABLE)
+            Code::ClientAddress.of_member(
+                member,
+                member.report.client_address_problem.clone(),
+                ADVERTISE_REACHABLE,
+            )
         })
     }
 

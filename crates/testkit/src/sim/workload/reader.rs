@@ -86,8 +86,16 @@ async fn read(actor: &Actor, mut service: Service) -> Option<()> {
 async fn check(actor: &Actor, mut service: Service, hold: Hold, holder: &v1::Holder) -> Option<()> {
     let (start, &v1::Holder { session, number, mode, grant_index, .. }) = (now(), holder);
     let (lock, slot, token) = (hold.lock.clone(), hold.slot, hold.token);
-    let item =
-        v1::CheckItem { sequencer: String::new(), lock, slot, mode, token, session, number, grant_index };
+    let item = v1::CheckItem {
+        lock,
+        slot: Some(slot),
+        mode,
+        token,
+        session,
+        number,
+        grant_index,
+        ..Default::default()
+    };
     let response =
         timeout(CALL_TIMEOUT, service.check(v1::CheckRequest { items: vec![item] })).await.ok()?.ok()?;
     actor.told(

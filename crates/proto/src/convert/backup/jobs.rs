@@ -8,7 +8,7 @@ use palisade_core::job_timeline::{EARLY_KEYS_MAX, GAPS_MAX};
 use palisade_core::jobs::OlderKey;
 use palisade_core::runs::is_short_line;
 
-use super::BadArgument;
+use crate::convert::BadArgument;
 
 /// Applies the limits of a running job, because an admin can edit a backup.
 pub(super) fn state_from(state: JobState) -> Result<JobPart, BadArgument> {

@@ -3,6 +3,9 @@
 //! Each line is a JSON object. Start with `Line`: a backup creates it from a `BackupItem`, and a restore checks it and
 //! converts it back with `Line::to_item`. The `Saved…` types define how values look in the file.
 
+mod jobs;
+mod saved;
+
 use palisade_core::access::{Account, Credential, Overlap};
 use palisade_core::command::{
     BackupItem, ClusterVersion, Command, ItemValue, JobPart, JobState, Restore, SetDelayRule, SetLimits,
@@ -16,8 +19,9 @@ use palisade_core::table::LockTable;
 use palisade_core::usage::Usage;
 use serde::{Deserialize, Serialize};
 
+pub use self::saved::{SavedHeader, SavedHold, SavedHolder, SavedIncident, SavedSettings};
 use super::admin::{self, Settings};
-use super::{BadArgument, access, backup_jobs, common, refusal, watch};
+use super::{BadArgument, access, common, refusal, watch};
 use crate::v1::{self, restore_result::Kind};
 
 /// The version of the file format.
@@ -40,7 +44,7 @@ const BATCH_BYTES_MAX: usize = 64 << 10;
 pub enum Line {
     Settings {
         changed: u64,
-        value: v1::Settings,
+        value: SavedSettings,
     },
     DelayRule {
         prefix: LockPrefix,
@@ -61,10 +65,9 @@ pub enum Line {
         #[serde(deserialize_with = "Option::deserialize")]
         value: Option<SavedAccount>,
     },
-    #[serde(serialize_with = "write_incident")]
-    Incident(v1::Incident),
+    Incident(SavedIncident),
     /// A hold that ended without an incident.
-    EndedHold(v1::EndedHold),
+    EndedHold(SavedHold),
     /// Follows the checkpoint of a job, and has its `changed`.
     Job {
         lock: LockName,
@@ -77,20 +80,6 @@ pub enum Line {
         changed: u64,
         value: String,
     },
-}
-
-/// Leaves out `next_unknown`, because earlier releases refuse a backup with a field that they don't know. A reader derives it from
-/// the header.
-fn write_incident<S: serde::Serializer>(incident: &v1::Incident, serializer: S) -> Result<S::Ok, S::Error> {
-    #[derive(Serialize)]
-    struct SavedIncident<'a> {
-        lost: &'a Option<v1::EndedHold>,
-        next: &'a Option<v1::Holder>,
-        next_holds: bool,
-    }
-
-    let v1::Incident { lost, next, next_holds, next_unknown: _ } = incident;
-    SavedIncident { lost, next, next_holds: *next_holds }.serialize(serializer)
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -152,7 +141,7 @@ impl Line {
         let (changed, value) = match self.clone() {
             Self::Settings { changed, value } => {
                 let defaults = SetLimits { limits: Limits::default(), history: HistorySizes::default() };
-                let Settings { limits, history, version: _ } = settings(defaults).with(&value);
+                let Settings { limits, history, version: _ } = settings(defaults).with(&value.into());
                 (changed, ItemValue::Settings(SetLimits { limits, history }))
             }
             Self::DelayRule { prefix, changed, value } => {
@@ -173,11 +162,9 @@ impl Line {
                 let account = value.map(|saved| account_from(&name, saved, now)).transpose()?;
                 (changed, ItemValue::Principal(name, account))
             }
-            Self::Job { lock, changed, value } => {
-                (changed, ItemValue::Job(lock, backup_jobs::state_from(value)?))
-            }
+            Self::Job { lock, changed, value } => (changed, ItemValue::Job(lock, jobs::state_from(value)?)),
             Self::JobKeys { lock, changed, value } => {
-                (changed, ItemValue::Job(lock, backup_jobs::keys_from(&value)?))
+                (changed, ItemValue::Job(lock, jobs::keys_from(&value)?))
             }
             Self::Incident(_) | Self::EndedHold(_) => return Ok(None),
         };
@@ -188,10 +175,9 @@ impl Line {
 impl From<BackupItem> for Line {
     fn from(BackupItem { changed, value }: BackupItem) -> Self {
         match value {
-            // The cluster version depends on the programs of the nodes, so a restore must not change it.
             ItemValue::Settings(set) => Self::Settings {
                 changed,
-                value: v1::Settings { cluster_version: None, ..settings(set).message() },
+                value: SavedSettings { cluster_version: None, ..settings(set).message().into() },
             },
             ItemValue::DelayRule(SetDelayRule { prefix, rule }) => {
                 let value = rule.map(|rule| SavedRule {
@@ -212,7 +198,7 @@ impl From<BackupItem> for Line {
             ItemValue::Principal(name, value) => Self::Principal { name, changed, value: value.map(account) },
             ItemValue::Job(lock, JobPart::State(value)) => Self::Job { lock, changed, value },
             ItemValue::Job(lock, JobPart::OlderKeys(keys)) => {
-                Self::JobKeys { lock, changed, value: backup_jobs::keys(&keys) }
+                Self::JobKeys { lock, changed, value: jobs::keys(&keys) }
             }
         }
     }

@@ -6,8 +6,6 @@ use std::fs;
 use super::{Text, assert_none, manifests, root, texts};
 
 const EXAMPLES: [&str; 2] = ["examples", "crates/fence/examples"];
-/// Released binaries cite these paths. The pages only point to the place where their content is now, so the index omits them.
-const MOVED_PAGES: [&str; 1] = ["docs/operate/doctor.md"];
 
 /// Returns the main pages at the top of the repository, all pages in `docs`, and the guides in the rustdoc of the fences.
 fn pages() -> Vec<Text> {
@@ -139,7 +137,7 @@ fn every_page_is_in_the_index() {
     let listed: Vec<String> = links(&index).map(|link| resolve("docs", link)).collect();
     let pages =
         pages().into_iter().filter(|page| page.path.starts_with("docs/") && page.path != "docs/README.md");
-    let missing = pages.filter(|page| !listed.contains(&page.path) && !MOVED_PAGES.contains(&&*page.path));
+    let missing = pages.filter(|page| !listed.contains(&page.path));
     assert_none(
         &missing.map(|page| format!("docs/README.md has no link to {}", page.path)).collect::<Vec<_>>(),
     );

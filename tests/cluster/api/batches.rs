@@ -204,30 +204,16 @@ async fn an_overdue_hold_gets_its_lock_delay_and_is_news() {
 }
 
 #[tokio::test]
-async fn grpc_takes_the_released_batch_and_openapi_shows_hold_max() {
+async fn grpc_and_json_share_the_fields_of_a_batch() {
     use palisade_proto::v1;
     let live = Live::start(1).await;
-    // These literals name all fields, as programs of earlier releases may do.
-    let acquire = v1::BatchAcquire {
-        number: 1,
-        lock: "a".into(),
-        wait: false,
-        lock_delay_ms: None,
-        capacity: 0,
-        mode: 0,
-        metadata: String::new(),
-    };
-    let batch = v1::BatchRequest {
-        key: new_key(),
-        ttl_ms: TTL_MS,
-        client: String::new(),
-        release: Vec::new(),
-        acquire: vec![acquire],
-        first_incomplete: 1,
-        close: false,
-    };
+    let locks = ["a", "b"].map(|lock| v1::BatchLock { lock: lock.into(), ..Default::default() }).into();
+    let acquire = vec![v1::BatchAcquire { number: 1, locks, hold_max_ms: 3_600_000, ..Default::default() }];
+    let batch = v1::BatchRequest { key: new_key(), ttl_ms: TTL_MS, acquire, ..Default::default() };
     let mut service = v1::lock_service_client::LockServiceClient::new(live.channel(0));
-    assert_eq!(service.batch(batch).await.unwrap().into_inner().granted.len(), 1);
+    assert_eq!(service.batch(batch).await.unwrap().into_inner().granted.len(), 2);
+    let state = read(&live, "get_lock", json!({ "lock": "b" })).await;
+    assert_eq!(state["lock"]["slots"][0]["held"]["holders"][0]["hold_max_ms"], 3_600_000, "{state}");
     let document = live.http(0).get("/openapi.json").await.unwrap().json();
     let schemas = &document["components"]["schemas"];
     assert!(schemas["BatchRequest"]["properties"]["start"].is_object());

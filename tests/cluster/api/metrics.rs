@@ -98,20 +98,18 @@ async fn the_classic_format_has_the_same_series() {
             .map(|line| line.rsplit_once(' ').unwrap().0.to_owned())
             .collect()
     };
-    for path in ["/metrics", "/metrics?format=v1"] {
-        let request =
-            format!("GET {path} HTTP/1.1\r\n{}Accept: text/plain;version=0.0.4\r\n\r\n", http.headers());
-        let classic = http.send(&request).await.unwrap();
-        assert!(classic.head.contains("content-type: text/plain; version=0.0.4"), "{}", classic.head);
-        for line in [
-            "# TYPE palisade_build_info gauge",
-            "# TYPE palisade_grants_total counter",
-            "# TYPE palisade_flush_seconds summary",
-        ] {
-            assert!(classic.body.lines().any(|found| found == line), "{line}");
-        }
-        assert_eq!(series(&classic.body), series(&http.get(path).await.unwrap().body));
+    let request =
+        format!("GET /metrics HTTP/1.1\r\n{}Accept: text/plain;version=0.0.4\r\n\r\n", http.headers());
+    let classic = http.send(&request).await.unwrap();
+    assert!(classic.head.contains("content-type: text/plain; version=0.0.4"), "{}", classic.head);
+    for line in [
+        "# TYPE palisade_build_info gauge",
+        "# TYPE palisade_grants_total counter",
+        "# TYPE palisade_log_fsync_seconds summary",
+    ] {
+        assert!(classic.body.lines().any(|found| found == line), "{line}");
     }
+    assert_eq!(series(&classic.body), series(&http.get("/metrics").await.unwrap().body));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use palisade_core::command::{
-    Acquire, CloseSession, ClusterVersion, Command, HoldOptions, OpenSession, RetireKey, Wait,
+    Acquire, CloseSession, Command, HoldOptions, OpenSession, RetireKey, Wait,
 };
 use palisade_core::ids::{Principal, RequestNumber, SessionId};
 use palisade_core::reply::{Refusal, Reply};

@@ -21,7 +21,7 @@ const RULES: [Rule; 6] = [
     Rule {
         words: &["sled"],
         context: "sled::",
-        allowed_paths: &["crates/raft/", "crates/fence/src/adapters/sled", "crates/fence/src/aliases/"],
+        allowed_paths: &["crates/raft/", "crates/fence/src/adapters/sled"],
     },
     Rule { words: &["bincode"], context: "", allowed_paths: &["crates/raft/src/codec"] },
     Rule {

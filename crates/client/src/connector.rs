@@ -16,7 +16,6 @@ use palisade_proto::v1;
 use palisade_proto::v1::lock_service_client::LockServiceClient;
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use tonic::metadata::MetadataMap;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
@@ -86,15 +85,6 @@ impl Connector {
         Ok((resolved.net, credentials))
     }
 
-    /// Records the token base in a response. Fails if it isn't the one that the call named, which early releases don't check.
-    fn check_cluster(&self, credentials: &Credentials, response: &MetadataMap) -> Result<(), Status> {
-        let found = palisade_proto::token_base_of(response);
-        if found != 0 && credentials.token_base.is_some_and(|expected| expected != found) {
-            return Err(Status::unavailable("the node at its last known address belongs to another cluster"));
-        }
-        self.nodes.record_token_base(found)
-    }
-
     /// Makes one call on a new connection. The caller must set a timeout.
     ///
     /// Fails if the node is left over from an earlier incarnation of the cluster. The client recognizes this by the token base
@@ -117,14 +107,17 @@ impl Connector {
         }
         let status = match result {
             Ok(response) => {
-                self.check_cluster(&credentials, response.metadata())?;
+                self.nodes.record_token_base(palisade_proto::token_base_of(response.metadata()))?;
                 self.was_accepted.store(true, Ordering::Relaxed);
                 *self.last_failure.lock() = None;
                 return Ok(response.into_inner());
             }
             Err(status) => status,
         };
-        self.check_cluster(&credentials, status.metadata())?;
+        // A node can refuse the credential before it compares the token base that the call has named, so it may be of another cluster.
+        if credentials.token_base.is_none() {
+            self.nodes.record_token_base(palisade_proto::token_base_of(status.metadata()))?;
+        }
         let status = self.explain(&pinned, address, &credentials, status).await;
         *self.last_failure.lock() =
             Some(format!("{address}: {}", dns::explain(net, address, &mismatch::reason(&status))));

@@ -10,8 +10,6 @@ use std::time::Duration;
 use palisade_core::lease;
 use palisade_host::Moment;
 
-pub use crate::aliases::deadline::*;
-
 /// The time for which the client itself treats a session as valid after each keepalive. It ends before the cluster's lease if
 /// the speeds of the two clocks differ by at most `drift`.
 #[derive(Clone, Copy, Debug, PartialEq)]

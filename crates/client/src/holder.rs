@@ -61,7 +61,7 @@ impl LockGuard {
     /// previous checkpoint, and an empty text removes it.
     ///
     /// By default, the cluster keeps at most 10,000 checkpoints with 16 MiB in total, and refuses further ones with
-    /// `LIMIT_REACHED`. Only a cluster below version 3 deletes old checkpoints to make room.
+    /// `LIMIT_REACHED`.
     ///
     /// # Errors
     ///

@@ -32,7 +32,6 @@
 
 mod access;
 mod admin;
-mod aliases;
 mod backup;
 mod check;
 mod client;
@@ -65,7 +64,6 @@ pub mod watch;
 mod wire;
 
 pub use access::CredentialKind;
-pub use aliases::root::*;
 pub use check::{CheckResult, CurrentHold};
 pub use client::Client;
 pub use config::{ClientConfig, ConfigError};

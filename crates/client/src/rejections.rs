@@ -96,7 +96,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// See [`CallError`]. Nodes of version 0.3.0 and earlier refuse the request.
+    /// See [`CallError`].
     pub async fn list_incident_details(
         &self,
         request: v1::ListIncidentDetailsRequest,

@@ -18,8 +18,6 @@ use crate::driver::ClientHandle;
 use crate::error::CallError;
 use crate::nodes::Nodes;
 
-pub use crate::aliases::watch::*;
-
 /// A node sends something every second. After a silence of this length, the watch continues at another node.
 const SILENCE_MAX: Duration = Duration::from_secs(4);
 /// Time limit for the connection and the first response. It includes the time that a node needs to catch up, if it hasn't yet

@@ -11,8 +11,6 @@ use palisade_core::token::Token;
 
 use crate::error::FenceError;
 
-pub use crate::aliases::admit::*;
-
 /// The key under which a high-water mark is stored: each slot of each lock has its own mark.
 ///
 /// A cluster that was restored from a backup keeps its ID and issues higher tokens, so the existing marks stay valid.
@@ -58,6 +56,7 @@ pub enum Act {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     /// Raises it to `token`, or rejects the token.
+    #[non_exhaustive]
     Admit {
         /// The act of the holder: a claim or a write.
         act: Act,
@@ -65,6 +64,9 @@ pub enum Change {
         token: Token,
         /// The cluster's token floor, if it is known.
         floor: Option<Token>,
+        /// Whether the previous holder has released the lock. A store that ends the transactions of earlier holders should then
+        /// give them more time.
+        is_after_release: bool,
     },
     /// Leaves it as it is.
     Read,

@@ -223,8 +223,6 @@ impl<S> Fence<S> {
     }
 
     /// Calls `write` if the holder's token is accepted. Some stores call it again if another write happened at the same time.
-    ///
-    /// With Redis, use `run` instead. Redis has no transaction that could cover a write of the closure.
     pub fn write_in<T, R>(
         &self,
         transaction: T,
@@ -249,7 +247,7 @@ impl<S> Fence<S> {
         S::answer(async move {
             let token = floor.statement().floor;
             // The step is the same as for a claim with this token.
-            let change = Change::Admit { act: Act::Claim, token, floor: None };
+            let change = Change::Admit { act: Act::Claim, token, floor: None, is_after_release: false };
             let step = Step { key: self.check_floor(floor)?, change };
             match self.adapter.step(transaction, &step, |_, _| Ok(())).await {
                 Ok(()) => Ok(HighWaterMark(token)),

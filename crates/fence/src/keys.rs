@@ -17,8 +17,6 @@ use sha2::{Digest, Sha256};
 
 pub use self::refresh::{AGE_MAX, KeyRefresh, PAUSE, RefreshTiming};
 
-pub use crate::aliases::keys::*;
-
 /// Maximum size of a JWKS document in bytes.
 pub const DOCUMENT_BYTES_MAX: usize = 64 * 1_024;
 /// Maximum number of keys in a document, including those of other types.

@@ -88,7 +88,6 @@
 
 pub mod adapters;
 pub mod admit;
-mod aliases;
 #[cfg(any(test, feature = "conformance"))]
 pub mod conformance;
 pub mod error;
@@ -102,8 +101,6 @@ pub mod trusted;
 pub mod verifier;
 
 // Types of another crate that this API takes or returns, so that a program needs only this crate.
-#[allow(deprecated, reason = "the modules stay deprecated for their users")]
-pub use aliases::{guard, refusal, tally};
 pub use palisade_core::held_lock::{HeldLock, NotHolding};
 pub use palisade_core::ids::{
     AcquisitionId, ClientName, ClusterId, Incarnation, KeyId, LockName, NameError, RequestNumber,

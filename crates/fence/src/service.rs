@@ -25,7 +25,6 @@ use crate::stats::{Decision, FenceStats};
 use crate::verifier::{VerifiedSequencer, Verifier};
 
 pub use self::rpc::{RpcSequenced, RpcSequencerLayer};
-pub use crate::aliases::service::*;
 
 /// The HTTP header or gRPC metadata key that contains the sequencer.
 pub const SEQUENCER_HEADER: HeaderName = HeaderName::from_static("palisade-sequencer");

@@ -22,8 +22,6 @@ use sha2::{Digest, Sha256};
 use crate::error::FenceError;
 use crate::keys::KeySet;
 
-pub use crate::aliases::verifier::*;
-
 /// Maximum number of verified sequencers in the cache. A holder sends the same sequencer with every write, so the cache saves
 /// most signature checks.
 pub const CACHE_MAX: usize = 8_192;

@@ -13,8 +13,6 @@ use palisade_core::token::Token;
 pub use self::acquire::{AcquireError, DeadlockStep, RequestedLocks};
 pub use self::holding::{HoldError, ReleaseError};
 
-pub use crate::aliases::error::*;
-
 /// The name in a `Refused` error if a certificate is wrong, or if only one side uses TLS. Unlike most error names, it comes
 /// from the client and not from the cluster.
 pub const TLS_FAILED: &str = "TLS_FAILED";
@@ -26,8 +24,6 @@ pub const UNAVAILABLE: &str = "UNAVAILABLE";
 pub enum Effect {
     /// The operation changed nothing, or its changes are undone.
     No,
-    /// The operation took effect. Currently, no error reports this.
-    Yes,
     /// The client doesn't know, because the cluster didn't respond in time. Some operations continue in the background, for
     /// example releases. Their errors say so.
     Unknown,

@@ -137,8 +137,7 @@ impl Roster {
 
     /// Returns whether [`Roster::target`] needs the state of the shards. A group at rest doesn't read it, because it can be large.
     pub(super) fn needs_shards(&self, owned: usize) -> bool {
-        self.shares().len() < self.seats.len()
-            || self.target(None).is_some_and(|target| owned > target.wanted)
+        self.target(None).is_some_and(|target| owned > target.wanted)
     }
 
     /// Returns `None` if the cluster doesn't list this member.
@@ -161,12 +160,6 @@ impl Roster {
             if session == own.session && given > 0 {
                 target.kept = held_by(session) - given;
             }
-        }
-        // Members of the release b73de67 count dead seats, so they can leave a part of their share unused.
-        let taken = shards.slots.iter().filter(|slot| slot.held.is_some() || slot.lock_delay.is_some());
-        let free = self.count.saturating_sub(taken.count());
-        if own.is_established && free > 0 && shards.queue.is_empty() && shares.len() < self.seats.len() {
-            target.wanted = share.max(held_by(own.session) + free.div_ceil(shares.len()));
         }
         Some(target)
     }
@@ -297,11 +290,5 @@ mod tests {
         let state = shards(&[(1, 12)], &[3; 6]);
         assert_eq!(target(&after(&dying), &state), (12, 12));
         assert_eq!(target(&after(&[&dying[..], &[&[(1, 10), (3, 10)]]].concat()), &state), (6, 6));
-    }
-
-    #[test]
-    fn unused_shards_are_taken_while_a_seat_is_dead() {
-        let roster = after(&[&[(1, 10), (2, 10), (3, 10)]]);
-        assert_eq!(target(&roster, &shards(&[(1, 6), (2, 4)], &[])), (7, 12));
     }
 }

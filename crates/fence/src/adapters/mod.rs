@@ -29,8 +29,6 @@ use std::thread::{self, Thread};
 use crate::admit::{HighWaterMark, Step};
 use crate::error::FenceError;
 
-pub use crate::aliases::adapters::*;
-
 /// A store that keeps data together with the high-water marks of its locks.
 ///
 /// The store only has to run `step` atomically. [`Fence`](crate::fence::Fence) does everything else: it checks cluster, lock,
@@ -63,17 +61,6 @@ pub trait FenceStore<T = ()> {
         step: &Step,
         write: impl FnMut(Option<HighWaterMark>, &mut Self::Data<'_>) -> Result<R, FenceError>,
     ) -> impl Future<Output = Result<R, FenceError>>;
-
-    /// Works like `step`, for a holder whose predecessor has released the lock. A store that ends the transactions of earlier
-    /// holders should give them more time here.
-    fn step_after_release<R>(
-        &self,
-        transaction: T,
-        step: &Step,
-        write: impl FnMut(Option<HighWaterMark>, &mut Self::Data<'_>) -> Result<R, FenceError>,
-    ) -> impl Future<Output = Result<R, FenceError>> {
-        self.step(transaction, step, write)
-    }
 }
 
 /// The return type of the methods of a `Fence<S>`: a result if the store `S` is synchronous, and otherwise the future `F`. `T` is

@@ -67,8 +67,7 @@ impl Fence<PostgresMarks> {
         let began = crate::stats::now();
         let checked = self.check(held, Act::Write);
         let floor = checked.as_ref().ok().copied().flatten();
-        let change = Change::Admit { act: Act::Write, token: held.token(), floor };
-        let step = Step { key: self.key(held.lock(), held.slot()), change };
+        let step = self.admission(held, Act::Write, floor);
         let outcome = match checked {
             Ok(_) => run(transaction, &step, "palisade_share", TOKEN).await.map(drop),
             Err(error) => Err(error),
@@ -92,27 +91,14 @@ impl<'a, 't> FenceStore<&'a Transaction<'t>> for PostgresMarks {
         step: &Step,
         mut write: impl FnMut(Option<HighWaterMark>, &mut ()) -> Result<R, FenceError>,
     ) -> Result<R, FenceError> {
-        write(apply(transaction, step).await?, &mut ())
-    }
-
-    async fn step_after_release<R>(
-        &self,
-        transaction: &'a Transaction<'t>,
-        step: &Step,
-        mut write: impl FnMut(Option<HighWaterMark>, &mut ()) -> Result<R, FenceError>,
-    ) -> Result<R, FenceError> {
-        write(run(transaction, step, "palisade_admit", TOKEN_AFTER_RELEASE).await?, &mut ())
+        let is_after_release = matches!(step.change, Change::Admit { is_after_release: true, .. });
+        let token_sql = if is_after_release { TOKEN_AFTER_RELEASE } else { TOKEN };
+        write(run(transaction, step, "palisade_admit", token_sql).await?, &mut ())
     }
 }
 
 /// Carries out a step, and returns the mark after it.
-pub(crate) async fn apply(
-    client: &impl GenericClient,
-    step: &Step,
-) -> Result<Option<HighWaterMark>, FenceError> {
-    run(client, step, "palisade_admit", TOKEN).await
-}
-
+///
 /// `write_check` is the function that checks the token of a write, and `token_sql` is its argument for the token.
 async fn run(
     client: &impl GenericClient,
@@ -127,7 +113,7 @@ async fn run(
         vec![(&cluster, Type::TEXT), (&lock, Type::TEXT), (&slot, Type::INT8)];
     let call;
     let (sql, numbers) = match step.change {
-        Change::Admit { act, token, floor } => {
+        Change::Admit { act, token, floor, .. } => {
             let function = match act {
                 Act::Claim => "palisade_claim",
                 Act::Write => write_check,

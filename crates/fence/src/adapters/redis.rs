@@ -7,7 +7,6 @@
 //! If the whole hash is missing, all calls fail.
 //!
 #![cfg_attr(not(doctest), doc = include_str!("redis.md"))]
-#![allow(deprecated, reason = "`RedisWrite` is still the way from `Fence` to the script")]
 
 mod settings;
 
@@ -40,22 +39,17 @@ pub struct RedisMarks {
 }
 
 /// A connection, and the commands that run in one step with the comparison of tokens.
-#[derive(Debug)]
-#[deprecated(
-    note = "with `write_in` and `admit_in`, it allows writes that aren't fenced; use `Fence::run` and `Fence::claim_on`"
-)]
-pub struct RedisWrite<'a, C> {
-    /// The connection.
-    pub connection: &'a mut C,
+///
+/// Keep this type private. Whoever can build it can call `Fence::write_in`, whose closure runs after the script and isn't fenced.
+struct ScriptCall<'a, C> {
+    connection: &'a mut C,
     /// The keys that the commands use.
-    pub keys: &'a [&'a str],
-    /// The commands. A claim has none.
-    pub commands: &'a [Cmd],
+    keys: &'a [&'a str],
+    commands: &'a [Cmd],
 }
 
-/// Lets callers pass only a connection for claims and other steps without commands.
-impl<'a, C> From<&'a mut C> for RedisWrite<'a, C> {
-    fn from(connection: &'a mut C) -> Self {
+impl<'a, C> ScriptCall<'a, C> {
+    fn without_commands(connection: &'a mut C) -> Self {
         Self { connection, keys: &[], commands: &[] }
     }
 }
@@ -102,7 +96,7 @@ impl RedisMarks {
 
     fn run<C: ConnectionLike>(
         &self,
-        RedisWrite { connection, keys, commands }: RedisWrite<'_, C>,
+        ScriptCall { connection, keys, commands }: ScriptCall<'_, C>,
         step: &Step,
         token: Token,
         floor: Option<Token>,
@@ -149,7 +143,7 @@ impl RedisMarks {
     }
 }
 
-impl<'a, C: ConnectionLike> FenceStore<RedisWrite<'a, C>> for RedisMarks {
+impl<'a, C: ConnectionLike> FenceStore<ScriptCall<'a, C>> for RedisMarks {
     /// The replies to the commands.
     type Data<'d> = Vec<Value>;
     type Answer<F: Future> = F::Output;
@@ -160,7 +154,7 @@ impl<'a, C: ConnectionLike> FenceStore<RedisWrite<'a, C>> for RedisMarks {
 
     async fn step<R>(
         &self,
-        redis: RedisWrite<'a, C>,
+        redis: ScriptCall<'a, C>,
         step: &Step,
         mut write: impl FnMut(Option<HighWaterMark>, &mut Vec<Value>) -> Result<R, FenceError>,
     ) -> Result<R, FenceError> {
@@ -206,7 +200,7 @@ impl Fence<RedisMarks> {
         keys: &[&str],
         commands: &[Cmd],
     ) -> Result<Vec<Value>, FenceError> {
-        self.write_in(RedisWrite { connection, keys, commands }, held, |replies| Ok(mem::take(replies)))
+        self.write_in(ScriptCall { connection, keys, commands }, held, |replies| Ok(mem::take(replies)))
     }
 
     /// See [`claim`](Fence::claim).
@@ -215,7 +209,7 @@ impl Fence<RedisMarks> {
         connection: &mut impl ConnectionLike,
         held: &(impl HeldLock + ?Sized),
     ) -> Result<(), FenceError> {
-        self.claim_in(RedisWrite::from(connection), held)
+        self.claim_in(ScriptCall::without_commands(connection), held)
     }
 
     /// See [`raise_to_floor`](Fence::raise_to_floor).
@@ -224,7 +218,7 @@ impl Fence<RedisMarks> {
         connection: &mut impl ConnectionLike,
         floor: &SignedFloor,
     ) -> Result<HighWaterMark, FenceError> {
-        self.raise_to_floor_in(RedisWrite::from(connection), floor)
+        self.raise_to_floor_in(ScriptCall::without_commands(connection), floor)
     }
 
     /// See [`high_water_mark`](Fence::high_water_mark).
@@ -234,7 +228,7 @@ impl Fence<RedisMarks> {
         lock: &LockName,
         slot: Slot,
     ) -> Result<Option<HighWaterMark>, FenceError> {
-        self.high_water_mark_in(RedisWrite::from(connection), lock, slot)
+        self.high_water_mark_in(ScriptCall::without_commands(connection), lock, slot)
     }
 
     /// See [`reset_high_water_mark`](Fence::reset_high_water_mark).
@@ -245,7 +239,7 @@ impl Fence<RedisMarks> {
         slot: Slot,
         mark: Option<HighWaterMark>,
     ) -> Result<Option<HighWaterMark>, FenceError> {
-        self.reset_high_water_mark_in(RedisWrite::from(connection), lock, slot, mark)
+        self.reset_high_water_mark_in(ScriptCall::without_commands(connection), lock, slot, mark)
     }
 }
 

@@ -26,8 +26,6 @@ use super::{FenceStore, now};
 use crate::admit::{HighWaterMark, MarkKey, Step};
 use crate::error::FenceError;
 
-pub use crate::aliases::sled::*;
-
 /// The tree of marks.
 const TREE: &str = "palisade_marks";
 /// This key exists in every tree of marks. If it is missing, the marks were lost or never created.

@@ -66,11 +66,7 @@ impl SqliteMarks {
         Ok(Self(()))
     }
 
-    pub(crate) fn apply(
-        &self,
-        transaction: &Connection,
-        step: &Step,
-    ) -> Result<Option<HighWaterMark>, FenceError> {
+    fn apply(&self, transaction: &Connection, step: &Step) -> Result<Option<HighWaterMark>, FenceError> {
         if step.change != Change::Read {
             prepare_to_write(transaction)?;
         }

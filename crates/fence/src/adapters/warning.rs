@@ -1,4 +1,4 @@
-//! Warns about released ways to use an adapter that keep working, but can't be made safe.
+//! Warns about ways to use an adapter that it can't make safe.
 
 use std::io::Write;
 use std::sync::Once;

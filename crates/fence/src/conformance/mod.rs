@@ -29,8 +29,6 @@ use crate::error::FenceError;
 use crate::fence::Scope;
 use crate::verifier::SignedFloor;
 
-pub use crate::aliases::conformance::*;
-
 /// A resource under test. Its data is a list of lines.
 ///
 /// The methods with a default implementation don't apply to every store. If such a method returns `None`, the scenario that

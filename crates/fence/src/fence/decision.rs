@@ -37,14 +37,9 @@ impl<S> Fence<S> {
         let outcome = match self.check(held, act) {
             Ok(known) => {
                 floor = known;
-                let key = self.key(held.lock(), held.slot());
-                let step = Step { key, change: Change::Admit { act, token: held.token(), floor } };
+                let step = self.admission(held, act, floor);
                 let write = |_, data: &mut S::Data<'_>| write(data).inspect_err(|_| write_failed = true);
-                if held.is_after_release() {
-                    self.adapter.step_after_release(transaction, &step, write).await
-                } else {
-                    self.adapter.step(transaction, &step, write).await
-                }
+                self.adapter.step(transaction, &step, write).await
             }
             Err(error) => Err(error),
         };
@@ -74,7 +69,14 @@ impl<S> Fence<S> {
         self.adapter.step(transaction, &step, |mark, _| Ok(mark)).await
     }
 
-    pub(crate) fn key(&self, lock: &LockName, slot: Slot) -> MarkKey {
+    /// Returns the step that accepts or rejects the holder's token.
+    pub(crate) fn admission(&self, held: &(impl HeldLock + ?Sized), act: Act, floor: Option<Token>) -> Step {
+        let change =
+            Change::Admit { act, token: held.token(), floor, is_after_release: held.is_after_release() };
+        Step { key: self.key(held.lock(), held.slot()), change }
+    }
+
+    fn key(&self, lock: &LockName, slot: Slot) -> MarkKey {
         MarkKey { cluster: self.scope.cluster, lock: lock.clone(), slot }
     }
 
@@ -105,7 +107,7 @@ impl<S> Fence<S> {
     }
 
     /// Returns the key of the high-water mark for a signed floor. Fails if the floor is for another cluster, lock or slot.
-    pub(crate) fn check_floor(&self, floor: &SignedFloor) -> Result<MarkKey, FenceError> {
+    pub(super) fn check_floor(&self, floor: &SignedFloor) -> Result<MarkKey, FenceError> {
         let FloorStatement { cluster, lock, slot, .. } = floor.statement();
         if *cluster != self.scope.cluster {
             let presented = issuer(*cluster);

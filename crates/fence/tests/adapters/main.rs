@@ -4,7 +4,6 @@
 //! `PALISADE_FENCE_RUNS` sets the number of random runs per store. The default is 200, and `.ci/run --long` sets 10,000.
 #![allow(clippy::unwrap_used, reason = "a failed test may panic")]
 
-mod aliases;
 mod busy;
 mod file;
 mod file_failures;

@@ -131,12 +131,9 @@ fn error_names_the_unsafe_setting() {
         matches!(error, FenceError::Unfit { .. }) && error.to_string().contains("appendonly is no"),
         "{error}"
     );
-    // Programs of earlier releases keep running.
+    // Marks from `create` accept any settings.
     let unchecked = Fence::new(RedisMarks::create(redis, "other").unwrap(), subject.scope.clone());
-    #[allow(deprecated, reason = "released programs use it")]
-    unchecked
-        .claim_in(palisade_fence::adapters::redis::RedisWrite::from(&mut *redis), &cluster.exclusive("a", 34))
-        .unwrap();
+    unchecked.claim_on(redis, &cluster.exclusive("a", 34)).unwrap();
     // Hosted services forbid CONFIG, and some users may not run INFO either.
     cmd("ACL").arg(&["SETUSER", "default", "-config"]).exec(redis).unwrap();
     assert!(RedisMarks::open_checked(redis, "other").unwrap_err().to_string().contains("appendonly is no"));
@@ -169,7 +166,7 @@ fn redis_cluster_is_refused() {
     let cluster = SigningCluster::new(1);
     let error = RedisMarks::create_checked(redis, "marks").unwrap_err();
     assert!(error.to_string().contains("cluster_enabled is 1"), "{error}");
-    // Programs of earlier releases keep running, until the hash gets the field `durable`.
+    // Marks from `create` accept any settings, until the hash gets the field `durable`.
     let scope = Scope::new(cluster.id(), LockName::new("a").unwrap());
     let fence = Fence::new(RedisMarks::create(redis, "marks").unwrap(), scope);
     fence.claim_on(redis, &cluster.exclusive("a", 34)).unwrap();

@@ -37,7 +37,7 @@ pub(super) async fn fully(object: &ObjectResource) -> Result<(), FenceError> {
     })
 }
 
-/// Like `fully`, but only warns if the store denies access. Released programs may have the right to write only the fenced object.
+/// Like `fully`, but only warns if the store denies access. A program may have permission to write only the fenced object.
 pub(super) async fn if_allowed(object: &ObjectResource) -> Result<(), FenceError> {
     static WARNED: Once = Once::new();
     match fully(object).await {

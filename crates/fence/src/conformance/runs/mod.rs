@@ -24,8 +24,6 @@ use super::{SigningCluster, Subject};
 use crate::error::FenceError;
 use crate::fence::Scope;
 
-pub use crate::aliases::runs::*;
-
 /// Number of consecutive runs that use the same resource. Each run ends by reading all lines, so the resource must stay small.
 const RUNS_PER_SUBJECT: u64 = 20;
 const HOLDERS: usize = 3;

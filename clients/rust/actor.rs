@@ -175,9 +175,8 @@ impl Actor {
     async fn flood(&self, call: &Call) -> Answer {
         let text = std::fs::read_to_string(&call.file).map_err(|error| failure("BAD_ARGUMENT", error))?;
         let holds = text.lines().filter_map(|line| line.split_once(' '));
-        let holds: Arc<[_]> = holds
-            .map(|(lock, sequencer)| (LockName::new(lock).expect("a lock"), sequencer.to_owned()))
-            .collect();
+        let holds: Arc<[_]> =
+            holds.map(|(lock, sequencer)| (lock.to_owned(), sequencer.to_owned())).collect();
         let count = Arc::new(AtomicUsize::new(0));
         let began = Instant::now();
         let end = began + Duration::from_millis(call.duration_ms);
@@ -187,7 +186,9 @@ impl Actor {
             workers.spawn(async move {
                 while Instant::now() < end {
                     let (lock, sequencer) = &holds[count.fetch_add(1, Ordering::Relaxed) % holds.len()];
-                    match client.check_lock(lock, sequencer).await.map_err(call_failed)? {
+                    let (lock, sequencer) = (Some(lock.clone()), sequencer.clone());
+                    let request = v1::CheckSequencerRequest { lock, sequencer, ..Default::default() };
+                    match client.check_sequencer(request).await.map_err(call_failed)? {
                         CheckResult::Current(_) => {}
                         other => return Err(failure("failed", other)),
                     }

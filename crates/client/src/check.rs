@@ -113,29 +113,8 @@ impl Client {
     ///
     /// A stale or forged sequencer isn't an error here. To reject it with `?`, use [`Client::require_current`].
     ///
-    /// A caller can send you a valid sequencer of a different lock, and the result is then `Current` too. So compare the lock
-    /// in the result with the lock that protects your data. [`Client::check_sequencer`] does this for you, and so does a `Fence` of
-    /// `palisade-fence` if you pass it the result.
-    ///
-    /// # Errors
-    ///
-    /// See [`CallError`].
-    pub async fn check(&self, sequencer: &str) -> Result<CheckResult, CallError> {
-        let sequencer = sequencer.to_owned();
-        self.check_sequencer(v1::CheckSequencerRequest { sequencer, ..Default::default() }).await
-    }
-
-    /// Does the same as [`Client::check`], but treats the sequencer of another lock as invalid.
-    ///
-    /// # Errors
-    ///
-    /// See [`CallError`].
-    pub async fn check_lock(&self, lock: &LockName, sequencer: &str) -> Result<CheckResult, CallError> {
-        let (lock, sequencer) = (Some(lock.as_str().to_owned()), sequencer.to_owned());
-        self.check_sequencer(v1::CheckSequencerRequest { lock, sequencer, ..Default::default() }).await
-    }
-
-    /// Does the same as [`Client::check`], but treats a sequencer as invalid unless it matches each field that is set.
+    /// The sequencer is invalid unless it matches each field of the request that is set. Always set `lock`, because a caller can
+    /// send you a valid sequencer of a different lock.
     ///
     /// # Errors
     ///

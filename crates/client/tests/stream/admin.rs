@@ -9,7 +9,7 @@ use palisade_proto::v1;
 use palisade_proto::v1::request::Op;
 use palisade_proto::v1::response::Result as ResponseBody;
 
-use crate::fake::{Setup, finished, orders};
+use crate::fake::{Setup, check_request, finished, orders};
 
 fn token() -> Token {
     Token::new(40).expect("a valid token")
@@ -75,7 +75,7 @@ async fn end_session_leaves_the_default_lock_delay_to_the_cluster() {
 async fn a_check_sends_the_sequencer_and_the_expected_lock() {
     let mut setup = Setup::start().await;
     let client = setup.client.clone();
-    let checking = tokio::spawn(async move { client.check_lock(&orders(), "the sequencer").await });
+    let checking = tokio::spawn(async move { client.check_sequencer(check_request("the sequencer")).await });
     let request = setup.stream.next_request().await;
     let Some(Op::Check(sent)) = &request.op else { panic!("{request:?}") };
     assert_eq!((sent.items[0].lock.as_str(), sent.items[0].sequencer.as_str()), ("orders", "the sequencer"));

@@ -7,12 +7,12 @@ use palisade_proto::v1::request::Op;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::fake::{Node, Setup, client, finished, orders, release, released};
+use crate::fake::{Node, Setup, check_request, client, finished, orders, release, released};
 
 const CALLERS: usize = 6_000;
 
 fn flood(client: &Client) -> JoinSet<Result<(), CallError>> {
-    let check = async |client: Client| client.check("a.b.c").await.map(drop);
+    let check = async |client: Client| client.check_sequencer(check_request("a.b.c")).await.map(drop);
     (0..CALLERS).map(|_| check(client.clone())).collect()
 }
 

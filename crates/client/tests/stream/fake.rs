@@ -352,6 +352,11 @@ impl Setup {
 }
 
 /// The lock of most tests.
+pub(crate) fn check_request(sequencer: &str) -> v1::CheckSequencerRequest {
+    let (lock, sequencer) = (Some(orders().to_string()), sequencer.to_owned());
+    v1::CheckSequencerRequest { lock, sequencer, ..Default::default() }
+}
+
 pub(crate) fn orders() -> LockName {
     LockName::new("orders").expect("a valid name")
 }

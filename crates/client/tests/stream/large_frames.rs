@@ -6,7 +6,7 @@ use std::time::Duration;
 use palisade_client::CallError;
 use tokio::task::JoinSet;
 
-use crate::fake::{Setup, orders, within_timeout};
+use crate::fake::{Setup, check_request, orders, within_timeout};
 
 #[tokio::test]
 async fn large_requests_are_spread_over_several_frames() {
@@ -50,6 +50,6 @@ async fn many_sessions_are_renewed_in_several_frames() {
 #[tokio::test]
 async fn huge_sequencer_is_refused_without_a_request() {
     let setup = Setup::start().await;
-    let checked = within_timeout(setup.client.check(&"x".repeat(1 << 20))).await;
+    let checked = within_timeout(setup.client.check_sequencer(check_request(&"x".repeat(1 << 20)))).await;
     assert!(matches!(checked, Err(CallError::Refused { name, .. }) if name == "TOO_LARGE"));
 }

@@ -302,7 +302,7 @@ fn not_released(error: ReleaseError) -> Value {
     match &error {
         ReleaseError::NotHeld { .. } | ReleaseError::SessionLost(_) => failure("lost", error),
         ReleaseError::Refused { name, .. } => failure(name, &error),
-        ReleaseError::Unavailable | ReleaseError::ClientClosed => failure("UNAVAILABLE", error),
+        _ => failure("UNAVAILABLE", error),
     }
 }
 
@@ -310,7 +310,7 @@ fn call_failed(error: CallError) -> Value {
     match &error {
         CallError::Refused { name, .. } => failure(name, &error),
         CallError::SessionLost(_) => failure("lost", error),
-        CallError::Unavailable { .. } | CallError::ClientClosed => failure("UNAVAILABLE", error),
+        _ => failure("UNAVAILABLE", error),
     }
 }
 

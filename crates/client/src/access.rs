@@ -13,6 +13,7 @@ use crate::wire::call;
 
 /// How a principal proves its identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum CredentialKind {
     /// With an access token that the cluster issues.
     AccessToken,

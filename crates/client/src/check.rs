@@ -27,6 +27,7 @@ const ITEM_BYTES: usize = 256;
 /// The result of checking a sequencer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "a stale or forged sequencer is a result, not an error; match on it, or call `Client::require_current`"]
+#[non_exhaustive]
 pub enum CheckResult {
     /// The holder had the lock during this call. It can lose it at any moment, so compare its token with the highest one that
     /// you have accepted, in one step with the write. A `Fence` of `palisade-fence` does that.
@@ -54,6 +55,7 @@ pub enum CheckResult {
 /// The hold that a sequencer proves, if its holder still has the lock. Pass it to a `Fence` of `palisade-fence` like a lock
 /// guard.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct CurrentHold {
     /// The lock that the sequencer was issued for.
     pub lock: LockName,

@@ -137,6 +137,7 @@ impl From<ContextInUse> for ClientConfig {
 
 /// The reason why a configuration is invalid.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
+#[non_exhaustive]
 pub enum ConfigError {
     /// The context can't be used.
     #[error(transparent)]

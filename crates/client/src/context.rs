@@ -48,6 +48,7 @@ impl fmt::Debug for Context {
 
 /// The reason why a context can't be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum ContextError {
     /// The context, or a file that it names, is missing or damaged.
     #[error("could not read {}: {message}", path.display())]

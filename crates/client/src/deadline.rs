@@ -13,7 +13,7 @@ use palisade_host::Moment;
 /// The time for which the client itself treats a session as valid after each keepalive. It ends before the cluster's lease if
 /// the speeds of the two clocks differ by at most `drift`.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct LocalLease {
+pub(crate) struct LocalLease {
     ttl: Duration,
     drift: f64,
     margin: Option<Duration>,
@@ -22,33 +22,33 @@ pub struct LocalLease {
 impl LocalLease {
     /// Creates a lease. `drift` is the largest difference between the rates of two clocks, as a fraction: 0.01 is 1 %. `margin`
     /// is a safety margin by which the lease is shortened further. `None` means a tenth of the TTL, and at least 100 ms.
-    pub fn new(ttl: Duration, drift: f64, margin: Option<Duration>) -> Self {
+    pub(crate) fn new(ttl: Duration, drift: f64, margin: Option<Duration>) -> Self {
         Self { ttl, drift, margin }
     }
 
     /// Returns the TTL of the session, which is the length of the cluster's lease.
-    pub fn ttl(&self) -> Duration {
+    pub(crate) fn ttl(&self) -> Duration {
         self.ttl
     }
 
     /// Returns how long after sending a successful renewal the client may rely on the session.
-    pub fn valid_for(&self) -> Duration {
+    pub(crate) fn valid_for(&self) -> Duration {
         lease::safe_for_with(self.ttl, self.drift, self.margin)
     }
 
     /// Returns when the local lease ends after a successful renewal that was sent at `sent`.
-    pub fn deadline(&self, sent: Moment) -> Moment {
+    pub(crate) fn deadline(&self, sent: Moment) -> Moment {
         sent + self.valid_for()
     }
 
     /// Returns when the local lease of a new session ends, if the request to open it was sent at `sent`. Before the first
     /// renewal, the cluster keeps a session for at most a minute, even if its TTL is longer.
-    pub fn initial_deadline(&self, sent: Moment) -> Moment {
+    pub(crate) fn initial_deadline(&self, sent: Moment) -> Moment {
         sent + lease::safe_for_with(lease::first_lease(self.ttl), self.drift, self.margin)
     }
 
     /// Returns the time between two keepalives.
-    pub fn keepalive_interval(&self) -> Duration {
+    pub(crate) fn keepalive_interval(&self) -> Duration {
         lease::renew_after(self.ttl)
     }
 }
@@ -118,7 +118,7 @@ impl HoldDeadlines {
 }
 
 /// Returns the time until `deadline`. `None` if it has been reached.
-pub fn remaining_until(deadline: Moment, now: Moment) -> Option<Duration> {
+pub(crate) fn remaining_until(deadline: Moment, now: Moment) -> Option<Duration> {
     let left = deadline.since(now);
     (!left.is_zero()).then_some(left)
 }
@@ -179,5 +179,25 @@ mod tests {
         assert!(!deadlines.is_set());
         deadlines.record_report(SENT);
         assert_eq!(deadlines.remaining(after(Duration::from_secs(1_000_000))), None);
+    }
+
+    #[test]
+    fn default_local_lease_matches_the_vectors() {
+        let vectors: serde_json::Value =
+            serde_json::from_str(include_str!("../../../clients/vectors.json")).expect("JSON");
+        let cases = vectors["lease"]["cases"].as_array().expect("a list");
+        assert!(!cases.is_empty());
+        let (config, sent) = (crate::ClientConfig::new(["a:1"]), Moment::from_nanos(5_000_000_000));
+        for case in cases {
+            let millis = |field: &str| case[field].as_u64().expect("a number");
+            let lease = LocalLease::new(Duration::from_millis(millis("ttl_ms")), config.drift, config.margin);
+            for (field, time) in [
+                ("safe_ms", lease.deadline(sent).since(sent)),
+                ("first_safe_ms", lease.initial_deadline(sent).since(sent)),
+                ("renew_ms", lease.keepalive_interval()),
+            ] {
+                assert_eq!(time.as_millis(), u128::from(millis(field)), "{field} of {case}");
+            }
+        }
     }
 }

@@ -25,6 +25,7 @@ const PARALLEL_MAX: usize = 16;
 
 /// A floor that the resource has to store.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct FloorToRaise {
     /// The lock whose slot is in lock-delay.
     pub lock: LockName,

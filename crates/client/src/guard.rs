@@ -26,6 +26,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The result of a release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Released {
     /// Usually `EndReason::Released`. It is `Forgotten` if the client had to repeat the release, and the cluster no longer
     /// remembers how the hold ended.

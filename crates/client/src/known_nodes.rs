@@ -21,6 +21,7 @@ const MEMBERS_MAX: usize = 32;
 
 /// Whether a client also connects to members of the cluster that aren't among its configured endpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Discovery {
     /// The client only uses its endpoints. If `ClientConfig::follow_leader` is set, it also connects to the leader.
     Off,

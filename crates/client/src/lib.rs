@@ -40,12 +40,12 @@ mod connect;
 mod connector;
 mod context;
 mod credentials;
-pub mod deadline;
+mod deadline;
 mod driver;
 mod early_fencing;
 mod election;
 pub mod error;
-pub mod floor_watch;
+mod floor_watch;
 mod guard;
 mod guard_set;
 mod holder;
@@ -73,7 +73,7 @@ pub use driver::SessionState;
 pub use early_fencing::{EarlyFencing, FloorToRaise};
 pub use election::{Election, Leader, Leadership, Observer};
 pub use error::{AcquireError, CallError, Effect, HoldError, LostReason, OpenError, ReleaseError};
-pub use floor_watch::{FloorWatch, WatchedFloor};
+pub use floor_watch::{FloorWatch, PendingFloor, WatchedFloor};
 pub use guard::{LockGuard, Released};
 pub use guard_set::GuardSet;
 pub use known_nodes::Discovery;
@@ -99,7 +99,7 @@ pub use palisade_core::reply::{EndReason, HolderView, PreviousHolder};
 pub use palisade_core::rights::{Right, RightError, Verb};
 pub use palisade_core::sequencer_check::{CheckError, SequencerChecker};
 pub use palisade_core::token::Token;
-/// Clocks, networks and random numbers, for [`Client::with_host`] and [`deadline`].
+/// Clocks, networks and random numbers, for [`Client::with_host`].
 pub use palisade_host as host;
 /// The messages of the gRPC API. Methods that list locks or sessions, or that change settings, use them unchanged.
 pub use palisade_proto::v1;

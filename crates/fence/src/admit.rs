@@ -45,6 +45,7 @@ pub fn admit(
 
 /// What a holder asks of a resource. The rule for tokens is the same for both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Act {
     /// Raises the high-water mark before the holder reads, so that no earlier holder can change what was read.
     Claim,
@@ -54,6 +55,7 @@ pub enum Act {
 
 /// The change that a step makes to a high-water mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Change {
     /// Raises it to `token`, or rejects the token.
     #[non_exhaustive]
@@ -77,6 +79,7 @@ pub enum Change {
 /// One operation on a high-water mark. A [`FenceStore`](crate::adapters::FenceStore) executes it atomically, together with the
 /// write to the data.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Step {
     /// The high-water mark that the step checks.
     pub key: MarkKey,

@@ -9,6 +9,7 @@ use crate::error::FenceError;
 
 /// The response of a service to a [`FenceError`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct ErrorResponse {
     /// The name of the error, for example `STALE`. Clients can rely on it.
     pub name: &'static str,

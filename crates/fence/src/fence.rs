@@ -84,6 +84,7 @@ impl Scope {
 
 /// The lowest token that can still be valid, according to the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Floor {
     /// The floor is known, and tokens below it are rejected.
     Known(Token),
@@ -95,6 +96,7 @@ pub enum Floor {
 
 /// A stale token that was rejected.
 #[derive(Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Rejection<'a> {
     /// The lock.
     pub lock: &'a LockName,

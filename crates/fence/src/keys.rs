@@ -28,6 +28,7 @@ pub struct KeySet(BTreeMap<KeyId, VerifyingKey>);
 
 /// The reason why a JWKS document or a key was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum KeyError {
     /// The document is longer than [`DOCUMENT_BYTES_MAX`].
     #[error("the key document has {0} bytes, but the maximum is {DOCUMENT_BYTES_MAX}")]

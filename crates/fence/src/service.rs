@@ -220,6 +220,7 @@ where
 
 /// The future of a response: that of the inner service, or a rejection.
 #[derive(Debug)]
+#[non_exhaustive]
 pub enum ResponseFuture<F, A> {
     /// The request was passed to the inner service.
     Inner(Pin<Box<F>>),

@@ -18,6 +18,7 @@ use crate::error::LostReason;
 
 /// The state of a session, as far as the client can know it (`docs/internals/spec.md`, section 9).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum SessionState {
     /// The lease is valid. You can rely on the locks.
     Active,

@@ -23,6 +23,7 @@ use crate::watch::{Filter, From as Start, Watch};
 
 /// The current leader of an election.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Leader {
     /// The fencing token. It is higher than that of every earlier leader.
     pub token: Token,

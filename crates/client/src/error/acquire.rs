@@ -37,6 +37,7 @@ impl fmt::Display for RequestedLocks {
 
 /// One task of a deadlock. It waits for a lock that the next task holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct DeadlockStep {
     /// The name that the client gave to the task.
     pub task: TaskName,
@@ -50,6 +51,7 @@ pub struct DeadlockStep {
 ///
 /// "No effect" means that the request leaves you with no lock and no place in a queue. `effect()` returns the same information.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum AcquireError {
     /// No effect: the lock is held, and the request doesn't wait.
     #[error("{lock} is held{}", by(.holder.as_deref()))]

@@ -8,6 +8,7 @@ use super::{CallError, Effect, LostReason, by, in_parentheses};
 ///
 /// "No effect" means that this request certainly changed nothing on the cluster. `effect()` returns the same information.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum ReleaseError {
     /// No effect: the hold had already ended.
     #[error("the lock was already lost{}{}", in_parentheses(*.ended), now_held_by(.superseded_by.as_deref()))]
@@ -80,6 +81,7 @@ impl ReleaseError {
 ///
 /// "No effect" means that this request certainly changed nothing on the cluster. `effect()` returns the same information.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum HoldError {
     /// No effect: the hold had already ended.
     #[error("the lock is lost{}{}; stop the work and acquire it again", in_parentheses(*.ended), now_held_by(.superseded_by.as_deref()))]

@@ -21,6 +21,7 @@ pub const UNAVAILABLE: &str = "UNAVAILABLE";
 
 /// Whether an operation that failed took effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Effect {
     /// The operation changed nothing, or its changes are undone.
     No,
@@ -31,6 +32,7 @@ pub enum Effect {
 
 /// The reason why a session or a lock was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum LostReason {
     /// The cluster ended the session or the hold for this reason.
     Ended(EndReason),
@@ -74,6 +76,7 @@ impl std::fmt::Display for LostReason {
 
 /// The reason why no session was opened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum OpenError {
     /// The effect is unknown, because the cluster didn't respond in time. If it opens the session later, that session expires
     /// within a minute.
@@ -119,6 +122,7 @@ impl OpenError {
 /// The error of all requests that have no error type of their own, for example a read, a keepalive, the close of a session, or
 /// an admin's request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum CallError {
     /// The effect is unknown, because the cluster didn't respond in time.
     #[error(

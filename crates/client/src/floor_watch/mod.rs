@@ -36,7 +36,7 @@ use crate::nodes::Nodes;
 
 /// A node sends progress notifications to confirm that the floors are current. After this time without a confirmation, they
 /// count as `WatchedFloor::Lost`. If a node sends no message at all for this time, the watch switches to another node.
-pub const LOST_AFTER: Duration = Duration::from_secs(3);
+const LOST_AFTER: Duration = Duration::from_secs(3);
 
 /// The floor of one slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +53,7 @@ pub enum WatchedFloor {
 /// A floor that resources have yet to confirm. By confirming, a resource promises to reject all lower tokens. Once all
 /// resources that the previous holder named have confirmed, the lock-delay of the slot ends early.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct PendingFloor {
     /// The lock whose slot is in lock-delay.
     pub lock: LockName,

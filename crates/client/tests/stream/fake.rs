@@ -351,12 +351,12 @@ impl Setup {
     }
 }
 
-/// The lock of most tests.
 pub(crate) fn check_request(sequencer: &str) -> v1::CheckSequencerRequest {
     let (lock, sequencer) = (Some(orders().to_string()), sequencer.to_owned());
     v1::CheckSequencerRequest { lock, sequencer, ..Default::default() }
 }
 
+/// The lock of most tests.
 pub(crate) fn orders() -> LockName {
     LockName::new("orders").expect("a valid name")
 }

@@ -20,6 +20,7 @@ pub const CLIENTS_MAX: usize = 1_024;
 
 /// The number of decisions since the statistics were created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Counts {
     /// Accepted claims.
     pub claimed: u64,
@@ -34,6 +35,7 @@ pub struct Counts {
 /// How far the stale tokens of a client were below the lowest accepted token. A token is a fixed base plus a log index, so the
 /// difference is a number of log entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Gap {
     /// The token that was rejected last.
     pub presented: Token,
@@ -45,6 +47,7 @@ pub struct Gap {
 
 /// The counts of one client for one lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct ClientStats {
     /// The lock. `None` stands for all locks that don't protect this resource, and for requests without a valid sequencer.
     pub lock: Option<LockName>,

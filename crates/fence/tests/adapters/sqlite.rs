@@ -172,7 +172,8 @@ fn token_raises_the_mark_only_after_the_commit() {
     assert!(old.check().is_err(), "the holder must know that it was rejected");
     assert_eq!(subject.lines(), ["old"]);
     // The statistics include the write that was rolled back, because its token was accepted.
-    assert_eq!(fence.stats().counts(), Counts { claimed: 1, written: 2, stale: 1, other: 0 });
+    let Counts { claimed, written, stale, other, .. } = fence.stats().counts();
+    assert_eq!((claimed, written, stale, other), (1, 2, 1, 0));
 }
 
 #[test]

@@ -36,6 +36,7 @@ const LOCK: &str = "runs/one";
 
 /// The results of the runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct RunStats {
     /// Number of completed runs.
     pub runs: u64,
@@ -57,6 +58,7 @@ pub struct RunStats {
 
 /// Says whether the holders of a run use the fence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Path {
     /// Each claim and write is checked.
     Fenced,

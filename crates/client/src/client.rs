@@ -152,7 +152,7 @@ impl Client {
     pub(crate) fn new_key(&self) -> String {
         let mut random = [0; 32];
         self.handle.host.entropy.fill(&mut random);
-        random.iter().map(|byte| format!("{byte:02x}")).collect()
+        base16ct::lower::encode_string(&random)
     }
 
     pub(crate) async fn open(&self, key: String) -> Result<Arc<SessionHandle>, OpenError> {

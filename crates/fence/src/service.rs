@@ -17,6 +17,7 @@ use std::task::{Context, Poll};
 
 use http::header::{CONTENT_TYPE, WWW_AUTHENTICATE};
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode};
+use percent_encoding::{CONTROLS, utf8_percent_encode};
 use tower_layer::Layer;
 use tower_service::Service;
 
@@ -293,9 +294,5 @@ fn grpc_metadata(error: &FenceError) -> Vec<(HeaderName, HeaderValue)> {
 
 /// Encodes a message for the header `grpc-message`.
 fn percent_encoded(message: &str) -> String {
-    let encode = |byte: u8| match byte {
-        b' '..=b'~' if byte != b'%' => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    };
-    message.bytes().map(encode).collect()
+    utf8_percent_encode(message, const { &CONTROLS.add(b'%') }).to_string()
 }

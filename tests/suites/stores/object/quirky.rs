@@ -65,7 +65,7 @@ impl QuirkyStore {
         let content = self.objects.get(at).await?.bytes().await?;
         // Only the padding of probes is all zeros, and a debug build hashes slowly.
         let text = content.split(|byte| *byte == 0).next().unwrap();
-        Ok(Sha256::digest(text).iter().map(|byte| format!("{byte:02x}")).collect())
+        Ok(base16ct::lower::encode_string(&Sha256::digest(text)))
     }
 }
 

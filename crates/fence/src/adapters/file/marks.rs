@@ -41,7 +41,7 @@ pub(super) fn load(path: &Path) -> Result<Marks, FenceError> {
 }
 
 fn checksum(body: &str) -> String {
-    Sha256::digest(body).iter().map(|byte| format!("{byte:02x}")).collect()
+    base16ct::lower::encode_string(&Sha256::digest(body))
 }
 
 fn decode(bytes: &[u8]) -> Result<Marks, String> {

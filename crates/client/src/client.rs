@@ -1,4 +1,5 @@
-//! The client: it opens sessions, reads the state of the cluster, and starts the background task that owns the connection.
+//! The client: it starts the background task that owns the connection, and reads the state of the cluster. Higher layers add their
+//! own methods to `Client`.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -6,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use palisade_core::ids::LockName;
-use palisade_host::{Host, boot_id, dns};
+use palisade_host::{Host, dns};
 use palisade_proto::convert::error::{ErrorName, error_of};
 use palisade_proto::v1;
 use palisade_proto::v1::request::Op;
@@ -18,10 +19,9 @@ use tonic::Status;
 
 use crate::config::{ClientConfig, ConfigError, Settings};
 use crate::connector::{Denials, Node};
-use crate::driver::{ClientHandle, Command, Driver, DropQueue, FileSession, SessionHandle, SessionState};
+use crate::driver::{ClientHandle, Command, Driver, DropQueue, FileSession, SessionHandle};
 use crate::error::{CallError, OpenError};
-use crate::session::Session;
-use crate::state_file::{Saved, StateFile, proves_death};
+use crate::state_file::StateFile;
 use crate::watch::{Filter, From, Watch};
 use crate::wire::{self, call};
 
@@ -84,68 +84,6 @@ impl Client {
             state_file: state_file.map(Mutex::new),
         };
         Ok(Self { handle: Arc::new(handle) })
-    }
-
-    /// Opens a session. It is kept alive until it is closed, dropped or lost.
-    ///
-    /// # Errors
-    ///
-    /// See [`OpenError`].
-    pub async fn open_session(&self) -> Result<Session, OpenError> {
-        self.open(self.new_key()).await.map(Session::new)
-    }
-
-    /// Opens a session after a restart of the program, and frees the locks that its previous process left behind. Each process
-    /// saves the key of its session in the state file (`ClientConfig::state_file`). If the earlier process is proved to be
-    /// dead, this call closes its session first, which frees its locks without a lock-delay.
-    ///
-    /// The earlier process is dead if this one can lock the state file, and the file was written during the same boot
-    /// of this machine. Without this proof (the machine was rebooted, or the file is missing), the locks stay locked
-    /// until the earlier lease and their lock-delays have passed. Don't resume a copy of a running process, such as a
-    /// snapshot of a virtual machine, while the original still runs: the proof would be wrong.
-    ///
-    /// # Errors
-    ///
-    /// See [`OpenError`]. After `Unavailable`, call it again.
-    pub async fn replace_session(&self) -> Result<Session, OpenError> {
-        let Some(state) = &self.handle.state_file else {
-            return Err(state_file_error("no state file is configured: set state_file in the configuration"));
-        };
-        let mut state = state.lock().await;
-        if state.session.as_ref().is_some_and(|session| !matches!(session.reported(), SessionState::Lost(_)))
-        {
-            return Err(state_file_error(
-                "this process already has a session with this state file: close that session first",
-            ));
-        }
-        let boot = boot_id();
-        if let Some(saved) = state.file.read()?
-            && proves_death(saved.boot.as_ref(), boot.as_ref())
-        {
-            self.close_earlier(saved.key).await?;
-        }
-        // Write the new key before the session is opened. If this process dies in between, the next one can still close
-        // the session.
-        let key = self.new_key();
-        let (file, saved) = (state.file.clone(), Saved { key: key.clone(), boot });
-        let written = tokio::task::spawn_blocking(move || file.write(&saved)).await;
-        written.unwrap_or_else(|error| Err(state_file_error(&error.to_string())))?;
-        let handle = self.open(key).await?;
-        state.session = Some(handle.shared.clone());
-        Ok(Session::new(handle))
-    }
-
-    /// Closes the session of a dead process with two requests. `CloseSession` frees its locks. `Unlock` then makes the session
-    /// key unusable, so that a delayed request of the dead process can't open a session with it. `Unlock` alone would free the
-    /// locks too, but with the end reason "released". The next holder would then believe that the process had finished its
-    /// work.
-    async fn close_earlier(&self, key: String) -> Result<(), OpenError> {
-        let close = Op::CloseSession(v1::CloseSessionRequest { key: key.clone(), if_unused: false });
-        let closed = self.handle.request(None, close).await.map_err(open_error)?;
-        if let Err(v1::Error { name, message, .. }) = closed.result {
-            tracing::info!(name, message, "the session of the earlier process had already ended");
-        }
-        self.handle.request(None, Op::Unlock(v1::UnlockRequest { key })).await.map(drop).map_err(open_error)
     }
 
     /// Returns the key of a new session: a random secret with which the client proves that the session is its own.
@@ -373,12 +311,8 @@ fn open_state_file(path: &Path) -> Result<FileSession, ConfigError> {
     Ok(FileSession { file: Arc::new(file), session: None })
 }
 
-fn state_file_error(message: &str) -> OpenError {
-    OpenError::StateFile { path: None, message: message.to_owned() }
-}
-
 /// Converts the error of a request that was sent without a session, so `SessionLost` can't occur.
-fn open_error(error: CallError) -> OpenError {
+pub(crate) fn open_error(error: CallError) -> OpenError {
     match error {
         CallError::Unavailable { last } => OpenError::Unavailable { last },
         CallError::Refused { name, message } => OpenError::Refused { name, message },

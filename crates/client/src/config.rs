@@ -13,7 +13,6 @@ use palisade_host::input;
 use crate::connector::Connector;
 use crate::context::{Context, ContextError, ContextInUse};
 use crate::credentials::CredentialSource;
-use crate::deadline::{HoldDeadlines, LocalLease};
 use crate::known_nodes::{Discovery, KnownNodes};
 use crate::nodes_file::NodesFile;
 
@@ -194,24 +193,8 @@ pub(crate) struct Settings {
     pub(crate) ttl: Duration,
     pub(crate) follow_leader: bool,
     pub(crate) request_timeout: Duration,
-    drift: f64,
-    margin: Option<Duration>,
-}
-
-impl Settings {
-    /// Returns the local lease of a session. `ttl` is the TTL that the cluster confirmed.
-    pub(crate) fn lease(&self, ttl: Duration) -> LocalLease {
-        LocalLease::new(ttl, self.drift, self.margin)
-    }
-
-    /// Returns the deadlines that a holder has set for itself.
-    pub(crate) fn hold_deadlines(
-        &self,
-        hold_max: Option<Duration>,
-        progress_timeout: Option<Duration>,
-    ) -> HoldDeadlines {
-        HoldDeadlines::new(self.drift, hold_max, progress_timeout)
-    }
+    pub(crate) drift: f64,
+    pub(crate) margin: Option<Duration>,
 }
 
 impl TryFrom<ClientConfig> for Settings {

@@ -10,6 +10,8 @@ use std::time::Duration;
 use palisade_core::lease;
 use palisade_host::Moment;
 
+use crate::config::Settings;
+
 /// The time for which the client itself treats a session as valid after each keepalive. It ends before the cluster's lease if
 /// the speeds of the two clocks differ by at most `drift`.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -114,6 +116,22 @@ impl HoldDeadlines {
         let progress_due = self.progress_timeout.map(|interval| Moment::from_nanos(last) + interval);
         let next = self.hold_end().into_iter().chain(progress_due).min()?;
         Some(next.since(now))
+    }
+}
+
+impl Settings {
+    /// Returns the local lease of a session. `ttl` is the TTL that the cluster confirmed.
+    pub(crate) fn lease(&self, ttl: Duration) -> LocalLease {
+        LocalLease::new(ttl, self.drift, self.margin)
+    }
+
+    /// Returns the deadlines that a holder has set for itself.
+    pub(crate) fn hold_deadlines(
+        &self,
+        hold_max: Option<Duration>,
+        progress_timeout: Option<Duration>,
+    ) -> HoldDeadlines {
+        HoldDeadlines::new(self.drift, hold_max, progress_timeout)
     }
 }
 

@@ -10,7 +10,10 @@ use palisade_core::mode::Mode;
 use palisade_core::runs::Label;
 
 pub use self::record::{OnceRecord, RecordError};
-use crate::{AcquireBuilder, AcquireError, Client, HoldError, LockGuard};
+use crate::client::Client;
+use crate::error::{AcquireError, HoldError};
+use crate::guard::LockGuard;
+use crate::lock::AcquireBuilder;
 
 /// One attempt of a job: the [`LockGuard`] of its lock, and its idempotency key.
 #[derive(Debug)]

@@ -6,7 +6,9 @@ use palisade_core::ids::LockName;
 use palisade_core::limits::PAYLOAD_BYTES_MAX;
 use serde_json::json;
 
-use crate::{HoldError, LockGuard, LockLost};
+use crate::error::HoldError;
+use crate::guard::LockGuard;
+use crate::pause::LockLost;
 
 const KEYS_MAX: usize = 32;
 const KEY_BYTES_MAX: usize = 100;

@@ -9,8 +9,8 @@ use tokio::time::Instant;
 
 use super::releases::ReleaseReply;
 use super::{ClientHandle, HeldPart, SessionHandle, SessionShared, TimedResponse};
+use crate::driver::spec::AcquireSpec;
 use crate::error::{AcquireError, CallError, OpenError};
-use crate::spec::AcquireSpec;
 
 /// Receives the parts of a grant, in the order of the request. There is at least one.
 pub(crate) type GrantSender = oneshot::Sender<Result<Vec<Arc<HeldPart>>, AcquireError>>;

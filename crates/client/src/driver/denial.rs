@@ -8,8 +8,8 @@ use palisade_proto::v1;
 
 use super::Driver;
 use super::record::Stage;
+use crate::connection::wire::call_error;
 use crate::error::{AcquireError, OpenError};
-use crate::wire::call_error;
 
 impl Driver {
     pub(super) fn fail_callers(&mut self, denial: &v1::Error) {

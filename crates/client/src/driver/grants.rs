@@ -12,8 +12,8 @@ use super::granted_parts::GrantedParts;
 use super::held::HeldPart;
 use super::record::{Caller, Stage};
 use super::request_queue::Op;
+use crate::connection::wire;
 use crate::error::AcquireError;
-use crate::wire;
 
 impl Driver {
     pub(super) fn handle_queued(&mut self, session: u64, number: u64) {

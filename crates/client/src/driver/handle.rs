@@ -15,10 +15,10 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use super::{Command, SessionShared, TimedCommand};
-use crate::config::Settings;
+use crate::connection::config::Settings;
+use crate::driver::pause::Pauses;
+use crate::driver::state_file::StateFile;
 use crate::error::CallError;
-use crate::pause::Pauses;
-use crate::state_file::StateFile;
 
 /// A check takes one permit per item, up to this number, so that even an oversized one can get its turn.
 const CHECK_PERMITS_MAX: usize = 256;

@@ -18,7 +18,7 @@ use tokio::sync::{Notify, oneshot};
 
 use super::session_state::lost_reason;
 use super::{Command, Dropped, SessionHandle, SessionState};
-use crate::deadline::HoldDeadlines;
+use crate::driver::deadline::HoldDeadlines;
 use crate::error::{CallError, LostReason};
 
 /// An acquisition that was granted. All its parts share this value.

@@ -11,8 +11,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use crate::config::Settings;
-use crate::known_nodes::KnownNodes;
+use crate::connection::config::Settings;
+use crate::connection::known_nodes::KnownNodes;
 
 /// Maximum time for the connection, the stream and its first frame.
 const OPEN_TIMEOUT_MAX: Duration = Duration::from_secs(3);

@@ -20,6 +20,7 @@
 
 mod binding;
 mod command;
+mod deadline;
 mod denial;
 mod ending;
 mod granted_parts;
@@ -29,6 +30,7 @@ mod held;
 mod leader_probe;
 mod link;
 mod opening;
+pub(crate) mod pause;
 mod pause_report;
 mod process_health;
 mod record;
@@ -38,7 +40,9 @@ mod requests;
 mod responses;
 mod session_state;
 mod slow_node;
+pub(crate) mod spec;
 mod standby;
+pub(crate) mod state_file;
 mod timers;
 mod watchdog;
 
@@ -53,18 +57,17 @@ use palisade_proto::v1;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
-use crate::config::Settings;
-use crate::connector::Denials;
-use crate::pause::Pauses;
-
 use self::leader_probe::LeaderProbe;
 use self::link::{Link, LinkEvent, Route};
+use self::pause::Pauses;
 use self::pause_report::PauseReport;
 use self::process_health::ProcessHealth;
 use self::record::{Opening, SessionRecord};
 use self::request_queue::RequestQueue;
 use self::slow_node::SlowNodeDetector;
 use self::standby::Standby;
+use crate::connection::config::Settings;
+use crate::connection::connector::Denials;
 
 pub(crate) use self::command::{Command, GrantSender, TimedCommand};
 pub(crate) use self::handle::{ClientHandle, DropQueue, Dropped, FileSession, TimedResponse};

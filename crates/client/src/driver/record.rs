@@ -11,9 +11,9 @@ use tokio::time::Instant;
 use super::granted_parts::GrantedParts;
 use super::request_queue::Op;
 use super::{ClientHandle, GrantSender, SessionHandle, SessionShared, SessionState};
-use crate::deadline::LocalLease;
+use crate::driver::deadline::LocalLease;
+use crate::driver::spec::AcquireSpec;
 use crate::error::{AcquireError, CallError, LostReason, OpenError};
-use crate::spec::AcquireSpec;
 
 /// A session that is being opened.
 pub(super) struct Opening {

@@ -16,8 +16,8 @@ use super::record::{Acquisition, Caller, Closing, Opening, RenewWaiter, Stage};
 use super::request_queue::{CallOp, Op};
 use super::session_state::lost_reason;
 use super::{BATCH_MAX, Command, Driver, Dropped};
+use crate::driver::spec::AcquireSpec;
 use crate::error::{AcquireError, CallError, LostReason};
-use crate::spec::AcquireSpec;
 
 /// The next step for a request that was taken from the queue. `session` is 0 if the request needs no session.
 enum Prepared {

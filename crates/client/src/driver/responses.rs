@@ -10,8 +10,8 @@ use tokio::time::Instant;
 
 use super::request_queue::{MAYBE_CHANGED, Op};
 use super::{Driver, TimedResponse};
+use crate::connection::wire::{self, ErrorClass};
 use crate::error::{CallError, LostReason};
-use crate::wire::{self, ErrorClass};
 
 impl Driver {
     pub(super) fn handle_frame(&mut self, frame: v1::ServerFrame) {

@@ -13,7 +13,7 @@ use palisade_host::{Moment, SharedClock};
 use tokio::sync::watch;
 
 use super::{ClientHandle, Dropped, watchdog};
-use crate::deadline::remaining_until;
+use crate::driver::deadline::remaining_until;
 use crate::error::LostReason;
 
 /// The state of a session, as far as the client can know it (`docs/internals/spec.md`, section 9).

@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout};
 
 use super::request_queue::{InFlight, Op};
 use super::{Driver, Reconnect};
-use crate::config::Settings;
+use crate::connection::config::Settings;
 
 /// A check is slow if its caller gave up and it took this long.
 const ABANDONED_AFTER: Duration = Duration::from_millis(10);

@@ -39,7 +39,7 @@ impl Driver {
         let (now, instant) = (self.host.clock.now(), Instant::now());
         let pause = self.pauses.tick(now);
         self.health.record_pause(pause);
-        if pause > self.settings.ttl / crate::pause::LONG_FRACTION {
+        if pause > self.settings.ttl / crate::driver::pause::LONG_FRACTION {
             tracing::warn!(
                 pause_ms = pause.as_millis(),
                 ttl_ms = self.settings.ttl.as_millis(),

@@ -9,7 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Text, assert_none, sources};
 
 /// Imports that are allowed although they are part of a cycle: the importing module, the imported module, and the reason.
-pub(super) const ALLOWED_IMPORTS: [(&str, &str, &str); 2] = [
+pub(super) const ALLOWED_IMPORTS: [(&str, &str, &str); 4] = [
+    (
+        "host::net",
+        "host::dns",
+        "the resolver wraps a network, and is itself a network that can return its resolver",
+    ),
+    ("host::names", "host::dns", "the system's lookups implement the resolver's trait, and are its default"),
     (
         "core::reply",
         "core::event",
@@ -36,6 +42,7 @@ fn module(path: &str) -> Option<String> {
     let module = file.strip_suffix(".rs")?.trim_end_matches("/mod");
     match module {
         "lib" | "main" => Some(package.to_owned()),
+        "build" => None,
         _ if module.split('/').any(|name| name == "tests") => None,
         _ => Some(format!("{package}::{}", module.replace('/', "::"))),
     }
@@ -53,9 +60,18 @@ fn expand(tree: &str) -> Vec<String> {
     branches.map(|branch| format!("{}{branch}", prefix.trim())).collect()
 }
 
+/// Returns the modules that a file declares for tests: the position of each, and the rest of its line, such as `tests;`.
+fn test_modules(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    text.match_indices("#[cfg(test)]\n").filter_map(|(at, attribute)| {
+        let (_, rest) = text[at + attribute.len()..].lines().next()?.split_once("mod ")?;
+        Some((at, rest))
+    })
+}
+
 /// Returns the paths that a file imports or uses, and whether each is a re-export.
 fn paths(text: &str) -> Vec<(String, bool)> {
-    let code = text.split("#[cfg(test)]\nmod ").next().unwrap_or_default();
+    let inline_tests = test_modules(text).find(|(_, rest)| rest.ends_with('{'));
+    let code = &text[..inline_tests.map_or(text.len(), |(at, _)| at)];
     let code: String =
         code.lines().filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n");
     let mut found = Vec::new();
@@ -74,8 +90,13 @@ fn paths(text: &str) -> Vec<(String, bool)> {
 
 impl<'a> Modules<'a> {
     fn new(files: &'a [Text]) -> Self {
-        let files: BTreeMap<_, _> =
+        let mut files: BTreeMap<_, _> =
             files.iter().filter_map(|file| Some((module(&file.path)?, file))).collect();
+        for (parent, file) in files.clone() {
+            for name in test_modules(&file.text).filter_map(|(_, rest)| rest.strip_suffix(';')) {
+                files.retain(|module, _| !format!("{module}::").starts_with(&format!("{parent}::{name}::")));
+            }
+        }
         let paths = files.iter().map(|(module, file)| (module.clone(), paths(&file.text))).collect();
         Self { paths, files }
     }
@@ -124,9 +145,13 @@ impl<'a> Modules<'a> {
     }
 }
 
+/// Returns the paths that each module imports or uses outside of tests, and whether each is a re-export.
+pub(super) fn paths_by_module(files: &[Text]) -> BTreeMap<String, Vec<(String, bool)>> {
+    Modules::new(files).paths
+}
+
 /// Returns the modules that each module imports, without the `allowed` imports.
-pub(super) fn imports(files: &[Text], allowed: &[(&str, &str, &str)]) -> BTreeMap<String, BTreeSet<String>> {
-    let modules = Modules::new(files);
+fn imports(modules: &Modules<'_>, allowed: &[(&str, &str, &str)]) -> BTreeMap<String, BTreeSet<String>> {
     let of_module = |from: &String| {
         let mut used = modules.imports(from);
         used.retain(|to| !allowed.iter().any(|(a, b, _)| from == a && to == b));
@@ -138,7 +163,7 @@ pub(super) fn imports(files: &[Text], allowed: &[(&str, &str, &str)]) -> BTreeMa
 /// Returns a problem for each import between two folders that is part of a cycle.
 fn check(files: &[Text], allowed: &[(&str, &str, &str)]) -> Vec<String> {
     let modules = Modules::new(files);
-    let imports = imports(files, allowed);
+    let imports = imports(&modules, allowed);
     let reaches = |from: &String, to: &String| {
         let (mut seen, mut to_visit) = (BTreeSet::from([from]), vec![from]);
         while let Some(at) = to_visit.pop() {

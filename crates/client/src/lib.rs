@@ -30,63 +30,37 @@
 
 #![warn(missing_docs)]
 
-mod access;
 mod admin;
-mod aliases;
-mod backup;
-mod check;
 mod client;
-mod config;
-mod connect;
-mod connector;
-mod context;
-mod credentials;
-pub mod deadline;
+mod connection;
 mod driver;
-mod early_fencing;
-mod election;
 pub mod error;
-pub mod floor_watch;
-mod guard;
-mod guard_set;
-mod holder;
-mod known_nodes;
-mod lock;
-mod nodes;
-mod nodes_file;
-mod once;
-mod pause;
-mod rejections;
-mod session;
-mod shards;
-mod spec;
-mod state_file;
-pub mod watch;
-mod wire;
+mod holding;
+mod recipes;
+mod resource;
 
-pub use access::CredentialKind;
-pub use aliases::root::*;
-pub use check::{CheckResult, CurrentHold};
+pub use admin::access::CredentialKind;
 pub use client::Client;
-pub use config::{ClientConfig, ConfigError};
-pub use connect::{connect, connect_context, connect_default};
-pub use context::{Context, ContextError, ContextFolder, ContextInUse};
+pub use client::connect::{connect, connect_context, connect_default};
+pub use client::watch::{self, Watch, WatchUpdate};
+pub use connection::config::{ClientConfig, ConfigError};
+pub use connection::context::{Context, ContextError, ContextFolder, ContextInUse};
+pub use connection::known_nodes::Discovery;
 pub use driver::SessionState;
-pub use early_fencing::{EarlyFencing, FloorToRaise};
-pub use election::{Election, Leader, Leadership, Observer};
+pub use driver::pause::{LockLost, Pause};
+pub use driver::spec::Part;
 pub use error::{AcquireError, CallError, Effect, HoldError, LostReason, OpenError, ReleaseError};
-pub use floor_watch::{FloorWatch, WatchedFloor};
-pub use guard::{LockGuard, Released};
-pub use guard_set::GuardSet;
-pub use known_nodes::Discovery;
-pub use lock::AcquireBuilder;
-pub use once::{OnceError, OnceRecord, RecordError, Run};
-pub use pause::{LockLost, Pause};
-pub use rejections::RejectionReporter;
-pub use session::Session;
-pub use shards::{Shard, Shards, ShardsBuilder};
-pub use spec::Part;
-pub use watch::{Watch, WatchUpdate};
+pub use holding::guard::{LockGuard, Released};
+pub use holding::guard_set::GuardSet;
+pub use holding::lock::AcquireBuilder;
+pub use holding::session::Session;
+pub use recipes::election::{Election, Leader, Leadership, Observer};
+pub use recipes::once::{OnceError, OnceRecord, RecordError, Run};
+pub use recipes::shards::{Shard, Shards, ShardsBuilder};
+pub use resource::check::{CheckResult, CurrentHold};
+pub use resource::early_fencing::{EarlyFencing, FloorToRaise};
+pub use resource::floor_watch::{FloorWatch, PendingFloor, WatchedFloor};
+pub use resource::rejections::RejectionReporter;
 
 // Types of other crates that this API takes or returns, so that a program needs only this crate.
 pub use palisade_core::held_lock::{HeldLock, NotHolding};
@@ -101,7 +75,7 @@ pub use palisade_core::reply::{EndReason, HolderView, PreviousHolder};
 pub use palisade_core::rights::{Right, RightError, Verb};
 pub use palisade_core::sequencer_check::{CheckError, SequencerChecker};
 pub use palisade_core::token::Token;
-/// Clocks, networks and random numbers, for [`Client::with_host`] and [`deadline`].
+/// Clocks, networks and random numbers, for [`Client::with_host`].
 pub use palisade_host as host;
 /// The messages of the gRPC API. Methods that list locks or sessions, or that change settings, use them unchanged.
 pub use palisade_proto::v1;

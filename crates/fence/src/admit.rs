@@ -11,8 +11,6 @@ use palisade_core::token::Token;
 
 use crate::error::FenceError;
 
-pub use crate::aliases::admit::*;
-
 /// The key under which a high-water mark is stored: each slot of each lock has its own mark.
 ///
 /// A cluster that was restored from a backup keeps its ID and issues higher tokens, so the existing marks stay valid.
@@ -47,6 +45,7 @@ pub fn admit(
 
 /// What a holder asks of a resource. The rule for tokens is the same for both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Act {
     /// Raises the high-water mark before the holder reads, so that no earlier holder can change what was read.
     Claim,
@@ -56,8 +55,10 @@ pub enum Act {
 
 /// The change that a step makes to a high-water mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Change {
     /// Raises it to `token`, or rejects the token.
+    #[non_exhaustive]
     Admit {
         /// The act of the holder: a claim or a write.
         act: Act,
@@ -65,6 +66,9 @@ pub enum Change {
         token: Token,
         /// The cluster's token floor, if it is known.
         floor: Option<Token>,
+        /// Whether the previous holder has released the lock. A store that ends the transactions of earlier holders should then
+        /// give them more time.
+        is_after_release: bool,
     },
     /// Leaves it as it is.
     Read,
@@ -75,6 +79,7 @@ pub enum Change {
 /// One operation on a high-water mark. A [`FenceStore`](crate::adapters::FenceStore) executes it atomically, together with the
 /// write to the data.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Step {
     /// The high-water mark that the step checks.
     pub key: MarkKey,

@@ -13,11 +13,12 @@ use palisade_host::{Moment, SharedClock};
 use tokio::sync::watch;
 
 use super::{ClientHandle, Dropped, watchdog};
-use crate::deadline::remaining_until;
+use crate::driver::deadline::remaining_until;
 use crate::error::LostReason;
 
 /// The state of a session, as far as the client can know it (`docs/internals/spec.md`, section 9).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum SessionState {
     /// The lease is valid. You can rely on the locks.
     Active,

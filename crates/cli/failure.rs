@@ -116,7 +116,7 @@ impl From<CallError> for Failure {
         let exit = match &error {
             CallError::Unavailable { .. } | CallError::SessionLost(_) => Exit::UNAVAILABLE,
             CallError::Refused { name, .. } => exit_of(name),
-            CallError::ClientClosed => Exit::DEFECT,
+            _ => Exit::DEFECT,
         };
         Self::new(exit, error)
     }
@@ -128,7 +128,7 @@ impl From<OpenError> for Failure {
             OpenError::Unavailable { .. } => Exit::UNAVAILABLE,
             OpenError::Refused { name, .. } => exit_of(name),
             OpenError::StateFile { .. } => Exit::FAILED,
-            OpenError::ClientClosed => Exit::DEFECT,
+            _ => Exit::DEFECT,
         };
         Self::new(exit, error)
     }

@@ -255,16 +255,7 @@ fn not_acquired(
         AcquireError::SessionLost(_) | AcquireError::Unavailable { .. } => {
             Err(Failure::new(Exit::UNAVAILABLE, error))
         }
-        AcquireError::WouldDeadlock { .. }
-        | AcquireError::CapacityMismatch { .. }
-        | AcquireError::LockDelayOutOfRange { .. }
-        | AcquireError::Limit { .. }
-        | AcquireError::BadArgument { .. }
-        | AcquireError::Ended { .. }
-        | AcquireError::PermissionDenied { .. }
-        | AcquireError::Refused { .. }
-        | AcquireError::Unreachable { .. }
-        | AcquireError::ClientClosed => Err(Failure::new(Exit::FAILED, error)),
+        _ => Err(Failure::new(Exit::FAILED, error)),
     }
 }
 
@@ -315,6 +306,6 @@ async fn release(globals: &Globals, names: &str, guards: GuardSet, exit: Exit) -
     match error {
         ReleaseError::NotHeld { .. } | ReleaseError::SessionLost(_) => Exit::LOST,
         // The release failed, but the lease was valid for as long as the command ran. So the command's exit code stands.
-        ReleaseError::Unavailable | ReleaseError::Refused { .. } | ReleaseError::ClientClosed => exit,
+        _ => exit,
     }
 }

@@ -3,7 +3,7 @@
 //! That process releases its lock only after this one has ended, so the wait would never end.
 
 use anyhow::anyhow;
-use palisade_client::{CheckResult, Client, LockName, Mode};
+use palisade_client::{Client, LockName, Mode};
 use palisade_proto::convert::common::mode_from;
 
 use super::LockPlan;
@@ -39,8 +39,5 @@ async fn current_mode(client: &Client, name: &LockName, inherited: &InheritedLoc
         let mut holds = client.get_lock(name).await.ok()?.slots.into_iter().filter_map(|slot| slot.held);
         return mode_from(holds.find(|held| Some(held.token) == inherited.token())?.mode).ok();
     }
-    let CheckResult::Current(hold) = client.check_lock(name, &inherited.sequencer).await.ok()? else {
-        return None;
-    };
-    Some(hold.mode)
+    Some(client.require_current(name, &inherited.sequencer).await.ok()?.mode)
 }

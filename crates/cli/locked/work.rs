@@ -265,9 +265,7 @@ async fn wait_until_lost(client: &Client, session: &Session, guards: &GuardSet) 
             SessionState::Lost(reason) => reason.to_string(),
             // The session's lease is still valid, so the limit of `--hold-max` or `--progress-timeout` must have been reached.
             _ if session.remaining().is_some() => "its own deadline has passed".to_owned(),
-            SessionState::Suspended | SessionState::Active | SessionState::Reconnected => {
-                "no node renewed its lease in time".to_owned()
-            }
+            _ => "no node renewed its lease in time".to_owned(),
         };
         let pause = guards.guards().find_map(|guard| guard.ensure_held().err()?.pause);
         return pause

@@ -5,7 +5,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
-use palisade_client::CheckResult;
+use palisade_client::{CheckResult, v1};
 use palisade_host::Host;
 use palisade_server::ClusterKey;
 use palisade_testkit::live::{Live, eventually, hold, palisade};
@@ -80,5 +80,6 @@ async fn a_cluster_that_is_created_again_keeps_its_id_and_keys() {
     assert!(new.token() > old.token());
     assert_eq!(client.status(true).await.unwrap().cluster_id, live.cluster.key().cluster_id().to_string());
     assert_eq!(client.keys().await.unwrap(), keys);
-    assert!(!matches!(client.check(&sequencer).await.unwrap(), CheckResult::Current(_)));
+    let request = v1::CheckSequencerRequest { sequencer, ..Default::default() };
+    assert!(!matches!(client.check_sequencer(request).await.unwrap(), CheckResult::Current(_)));
 }

@@ -6,7 +6,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use palisade_client::{CheckResult, Client, ClientConfig, Context};
+use palisade_client::{Client, ClientConfig, Context};
 use palisade_fence::keys::KeySet;
 use palisade_host::Host;
 use palisade_host::tls::{ClientTls, NODE_NAME};
@@ -90,7 +90,7 @@ async fn a_rotation_locks_out_only_the_thief_of_the_old_key() {
     assert!(admin.rotate().await.contains("palisade access renew worker"));
     admin.distribute().await;
     assert!(admin.is_trusted_with(&old.authority()).await && admin.is_trusted_with(&new.authority()).await);
-    assert!(matches!(worker.check(&sequencer).await.unwrap(), CheckResult::Current(_)));
+    worker.require_current(guard.lock(), &sequencer).await.unwrap();
     assert!(admin.rotation_error().contains("palisade access renew worker"));
     issued(&["access", "renew", "worker", "--overlap=3s"]).write(&worker_file).unwrap();
     assert!(admin.rotation_error().contains("palisade context new"));
@@ -104,7 +104,7 @@ async fn a_rotation_locks_out_only_the_thief_of_the_old_key() {
     assert!(!admin.is_trusted_with(&old.authority()).await);
     assert_eq!(live.http_as(0, Some(&old.root_token())).get("/v1/get_status").await.unwrap().status, 401);
     // The holder from before the rotation can still write, but services that verify signatures no longer get the old key.
-    assert!(matches!(worker.check(&sequencer).await.unwrap(), CheckResult::Current(_)));
+    worker.require_current(guard.lock(), &sequencer).await.unwrap();
     assert_eq!(KeySet::from_jwks(&worker.keys().await.unwrap()).unwrap().len(), 1);
     guard.release().await.unwrap();
     eventually("nothing is left to do", async || admin.run(&["key", "status", "admin.key"]).ok()).await;

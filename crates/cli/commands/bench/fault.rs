@@ -43,7 +43,7 @@ impl From<ReleaseError> for Fault {
         let kind = match error {
             ReleaseError::Unavailable => FaultKind::NoResponse,
             ReleaseError::NotHeld { .. } | ReleaseError::SessionLost(_) => FaultKind::Lost,
-            ReleaseError::Refused { .. } | ReleaseError::ClientClosed => FaultKind::Refused,
+            _ => FaultKind::Refused,
         };
         Self { kind, failure: Failure::new(Exit::UNAVAILABLE, error) }
     }
@@ -54,7 +54,7 @@ impl From<CallError> for Fault {
         let kind = match error {
             CallError::Unavailable { .. } => FaultKind::NoResponse,
             CallError::SessionLost(_) => FaultKind::Lost,
-            CallError::Refused { .. } | CallError::ClientClosed => FaultKind::Refused,
+            _ => FaultKind::Refused,
         };
         Self { kind, failure: error.into() }
     }

@@ -100,13 +100,10 @@ impl Client {
         }
         // The cluster reports malformed text as an invalid signature, but a service responds differently to the two.
         let parts = sequencer_text::parse(sequencer).map_err(|why| CheckError::Malformed(why.to_string()))?;
-        let item = v1::HttpCheckItem {
-            sequencer: sequencer.to_owned(),
-            lock: lock.to_string(),
-            ..Default::default()
-        };
+        let item =
+            v1::CheckItem { sequencer: sequencer.to_owned(), lock: lock.to_string(), ..Default::default() };
         let undecided = |error: CallError| CheckError::Undecided(error.into());
-        let result = self.check_items(vec![item]).await.map_err(undecided)?.pop();
+        let result = self.check_all(vec![item]).await.map_err(undecided)?.pop();
         let verdict = result.and_then(|result| verdict(&result, lock, parts.header.kid));
         verdict.unwrap_or_else(|| Err(undecided(wire::unexpected())))
     }
@@ -125,8 +122,8 @@ impl Client {
         &self,
         request: v1::CheckSequencerRequest,
     ) -> Result<CheckResult, CallError> {
-        let item = v1::HttpCheckItem::try_from(request).map_err(|why| wire::call_error(why.into()))?;
-        let result = self.check_items(vec![item]).await?.pop();
+        let item = v1::CheckItem::try_from(request).map_err(|why| wire::call_error(why.into()))?;
+        let result = self.check_all(vec![item]).await?.pop();
         result.and_then(convert).ok_or_else(wire::unexpected)
     }
 
@@ -136,16 +133,12 @@ impl Client {
     ///
     /// See [`CallError`].
     pub async fn check_all(&self, items: Vec<v1::CheckItem>) -> Result<Vec<v1::CheckResult>, CallError> {
-        self.check_items(items.into_iter().map(Into::into).collect()).await
-    }
-
-    async fn check_items(&self, items: Vec<v1::HttpCheckItem>) -> Result<Vec<v1::CheckResult>, CallError> {
         let bytes: usize = items.iter().map(|item| item.sequencer.len() + item.lock.len() + ITEM_BYTES).sum();
         if bytes > CHECK_BYTES_MAX {
             let message = format!("a check must have at most {CHECK_BYTES_MAX} bytes, but has {bytes}");
             return Err(CallError::Refused { name: "TOO_LARGE".to_owned(), message });
         }
-        let request = v1::CheckRequest { items: items.iter().cloned().map(Into::into).collect() };
+        let request = v1::CheckRequest { items: items.clone() };
         let results = call!(self, Check, request)?.results;
         Ok(items.iter().zip(results).map(|(item, result)| expected::enforce(item, result)).collect())
     }

@@ -5,9 +5,7 @@
 
 use std::sync::Arc;
 
-use palisade_core::command::{
-    Acquire, CloseSession, Command, HoldOptions, OpenSession, RetireKey, Wait,
-};
+use palisade_core::command::{Acquire, CloseSession, Command, HoldOptions, OpenSession, RetireKey, Wait};
 use palisade_core::ids::{Principal, RequestNumber, SessionId};
 use palisade_core::reply::{Refusal, Reply};
 use palisade_host::Moment;

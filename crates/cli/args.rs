@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use clap::{ArgAction, Args, ValueEnum};
+use clap::{Arg, ArgAction, Args, Command, ValueEnum};
 use palisade_client::{Context, ContextError, ContextInUse};
 use palisade_host::input;
 
@@ -83,6 +83,20 @@ impl Globals {
         }
         Ok(found)
     }
+}
+
+/// Returns the command as the user has typed it.
+pub(crate) fn command_word<'a>(words: &'a [OsString], program: &Command) -> &'a str {
+    let takes_value = |word: &str| {
+        let is_named = |flag: &Arg| match word.strip_prefix("--") {
+            Some(long) => flag.get_long() == Some(long),
+            None => flag.get_short().is_some_and(|short| word.ends_with(short)),
+        };
+        word.starts_with('-')
+            && program.get_arguments().any(|flag| is_named(flag) && flag.get_action().takes_values())
+    };
+    let mut pairs = words.windows(2).filter_map(|pair| pair[0].to_str().zip(pair[1].to_str()));
+    pairs.find(|(before, word)| !word.starts_with('-') && !takes_value(before)).map_or("", |(_, word)| word)
 }
 
 /// A command asks for its context several times, but can read stdin only once.

@@ -7,7 +7,7 @@ use clap::CommandFactory;
 use crate::commands;
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::{Cli, Command, child, compat, help, topics};
+use crate::{Cli, Command, child, help, topics};
 
 /// Time for blocking work after the command has ended. A look-up in DNS can't be cancelled, and its server may never answer.
 const SHUTDOWN_MAX: Duration = Duration::from_secs(1);
@@ -50,9 +50,7 @@ async fn dispatch(cli: &Cli) -> Result<Exit, Failure> {
         Command::DemoWorker(arguments) => commands::demo::run_worker(&cli.globals, arguments).await,
         Command::Sessions(arguments) => commands::sessions::run(&cli.globals, arguments).await,
         Command::Top(arguments) => commands::top::run(&cli.globals, arguments).await,
-        Command::Config(command) => {
-            commands::config::run(&cli.globals, command, compat::add_names(Cli::command()))
-        }
+        Command::Config(command) => commands::config::run(&cli.globals, command, Cli::command()),
         Command::Context(arguments) => commands::context::run(&cli.globals, arguments),
         Command::Man(arguments) => commands::man::run(arguments, help::for_man_pages(Cli::command())),
         Command::Completions(arguments) => commands::completions::run(arguments, Cli::command()),
@@ -66,7 +64,6 @@ async fn dispatch(cli: &Cli) -> Result<Exit, Failure> {
         Command::Bench(arguments) => commands::bench::run(&cli.globals, arguments).await,
         Command::Conform(arguments) => commands::conform::run(&cli.globals, arguments).await,
         Command::Drill(arguments) => commands::drill::run(&cli.globals, arguments).await,
-        Command::Earlier(command) => compat::storage::run(&cli.globals, command),
         // `main` has already handled this command, which needs neither logging nor a runtime.
         Command::ExecChild(arguments) => Ok(child::exec(arguments)),
     }

@@ -17,7 +17,6 @@ mod certificates;
 mod child;
 mod cluster;
 mod commands;
-mod compat;
 mod dispatch;
 mod display;
 mod exit;
@@ -197,8 +196,6 @@ enum Command {
     /// Execute a command so that the kernel kills it when its parent dies (used by `palisade lock`)
     #[command(hide = true)]
     ExecChild(ExecChildArgs),
-    #[command(flatten)]
-    Earlier(compat::storage::EarlierCommand),
 }
 
 impl Command {
@@ -272,9 +269,8 @@ fn main() -> ExitCode {
 
 /// Parses the command line. The syntax of `palisade lock` depends on whether it contains `--`.
 fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
-    let mut program = compat::add_names(help::for_terminal(Cli::command()));
-    program = values::allow_negative_numbers(program);
-    let command = compat::command_word(&words, &program);
+    let mut program = values::allow_negative_numbers(help::for_terminal(Cli::command()));
+    let command = args::command_word(&words, &program);
     if command == "serve" {
         json_log::select(&words);
         program = commands::serve::variables::without_unusable(program, &words);
@@ -282,11 +278,9 @@ fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
     if !words.iter().any(|word| word == "--") {
         program = program.mut_subcommand("lock", commands::lock::without_separator);
     }
-    let translated = compat::translate(&words, &program)?;
-    let matches = program.try_get_matches_from_mut(translated).map_err(|error| {
+    let matches = program.try_get_matches_from_mut(&words).map_err(|error| {
         help::hints::with_variable(help::hints::with_hint(error, command), program.find_subcommand(command))
     })?;
-    compat::apply(&matches, &words, &program);
     let mut cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut program))?;
     // Ignore PALISADE_ENDPOINTS if it is empty, or if `--context` or PALISADE_CONTEXT names a context. The endpoints of such a
     // context can be replaced only by the flag `--endpoints`.

@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::args::{Color, Format, Globals};
-use crate::{compat, json_log, stderr};
+use crate::{json_log, stderr};
 
 /// Prints a line to stderr and ignores errors. `eprintln!` would panic if stderr is closed. In `palisade lock`, that would
 /// release the lock while the command is still running.
@@ -70,11 +70,8 @@ impl Output {
     ) -> io::Result<()> {
         let text = match self.format {
             Format::Table => to_text(self),
-            Format::Json if self.repeated => json_line(document)?.unwrap_or_default(),
-            Format::Json => escape_json(&match compat::json::rewrite(document)? {
-                Some(rewritten) => serde_json::to_string_pretty(&rewritten)?,
-                None => serde_json::to_string_pretty(document)?,
-            }),
+            Format::Json if self.repeated => json_line(document)?,
+            Format::Json => escape_json(&serde_json::to_string_pretty(document)?),
         };
         // Move the cursor to the upper left corner and clear the screen.
         let clear = self.repeated && self.format == Format::Table && io::stdout().is_terminal();
@@ -113,13 +110,9 @@ impl Output {
     }
 }
 
-/// Returns a document as one line of JSON. `None` means that the chosen format has no line for it.
-pub(crate) fn json_line(document: &impl Serialize) -> io::Result<Option<String>> {
-    Ok(match compat::json::rewrite(document)? {
-        Some(Value::Null) => None,
-        Some(rewritten) => Some(escape_json(&rewritten.to_string())),
-        None => Some(escape_json(&serde_json::to_string(document)?)),
-    })
+/// Returns a document as one line of JSON.
+pub(crate) fn json_line(document: &impl Serialize) -> io::Result<String> {
+    Ok(escape_json(&serde_json::to_string(document)?))
 }
 
 /// Escapes the characters that JSON allows in strings, but that are invisible or control a terminal. Metadata and

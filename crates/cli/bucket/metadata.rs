@@ -36,8 +36,7 @@ impl Container {
             return Ok(None);
         };
         let parsed = Url::parse(&url.value).map_err(|_| url.refuse("isn't a URL"))?;
-        // With a file for its token, any host is accepted, as in the release 0.2.0.
-        if !is_private(&parsed) && variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE").is_none() {
+        if !is_private(&parsed) {
             return Err(url.refuse("must use https, a loopback address, or the address of ECS or EKS"));
         }
         Ok(Some(Self { url }))

@@ -21,7 +21,6 @@ use tempfile::NamedTempFile;
 
 use super::private_file::private_file;
 use super::sequencer_file::SequencerFile;
-use crate::compat::names::with_aliases;
 
 /// The values of the environment variables for one command.
 #[derive(Clone, Debug)]
@@ -154,7 +153,7 @@ impl ExposedLock {
         for variable in ["PALISADE_SEQUENCER_FILE", "PALISADE_PREVIOUS_TOKEN", "PALISADE_PREVIOUS_ENDED"] {
             command.env_remove(variable);
         }
-        command.envs(with_aliases(self.environment()));
+        command.envs(self.environment());
     }
 
     /// Returns the environment variables for the command. `palisade lock --help` explains them.

@@ -7,7 +7,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, Subcommand};
 use serde_json::{Value, json};
 
-use crate::args::Globals;
+use crate::args::{Globals, command_word};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::files;
@@ -53,7 +53,7 @@ pub(crate) fn run(globals: &Globals, command: &ConfigCommand, program: Command) 
         arguments.line.clone()
     };
     let line: Vec<_> = std::iter::once(OsString::from("palisade")).chain(typed).collect();
-    let is_serve = crate::compat::command_word(&line, &program) == "serve";
+    let is_serve = command_word(&line, &program) == "serve";
     let program = if is_serve { super::serve::variables::without_unusable(program, &line) } else { program };
     // The options can also be shown for a command line without its required arguments.
     let program = program.ignore_errors(true);

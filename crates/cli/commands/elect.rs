@@ -112,7 +112,7 @@ async fn observe(globals: &Globals, name: LockName, count: Option<u64>) -> Resul
                 let leader = leader.as_ref();
                 let text = match globals.output {
                     Format::Table => line(&name, leader),
-                    Format::Json => crate::output::json_line(&document(&name, leader))?.unwrap_or_default(),
+                    Format::Json => crate::output::json_line(&document(&name, leader))?,
                 };
                 match writeln!(io::stdout().lock(), "{text}") {
                     Err(error) if error.kind() == io::ErrorKind::BrokenPipe => break,

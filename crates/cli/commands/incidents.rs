@@ -74,7 +74,7 @@ struct Document {
     page: v1::ListIncidentsResponse,
     /// Only the first page lists rejected writes. `None` on later pages and with `--backup`.
     rejections: Option<v1::ListRejectionsResponse>,
-    /// Like `rejections`, and also `None` if the nodes are too old.
+    /// `None` in the same cases as `rejections`.
     details: Option<v1::ListIncidentDetailsResponse>,
 }
 
@@ -95,7 +95,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &IncidentsArgs) -> Result<
         let mut document = Document { page, rejections: None, details: None };
         if before == 0 {
             let request = v1::ListIncidentDetailsRequest { prefix: prefix.clone(), since_us, limit };
-            document.details = incident_details::read(&client, request).await?;
+            document.details = Some(client.list_incident_details(request).await?);
             document.rejections =
                 Some(client.list_rejections(v1::ListRejectionsRequest { prefix, since_us, limit }).await?);
         }
@@ -167,9 +167,6 @@ fn lines(document: &Document, output: Output) -> String {
     text.push_str(&document.rejections.as_ref().map(rejections).unwrap_or_default());
     match &document.details {
         Some(details) => incident_details::around(text, details, output),
-        None if document.rejections.is_some() => {
-            text + "\n\nWhether a resource accepted a late write is unknown, because the nodes are older than this command."
-        }
         None => text,
     }
 }

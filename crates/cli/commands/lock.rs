@@ -208,13 +208,11 @@ fn check_locks(arguments: &LockArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// With an unset variable as its text, a job would be done without any work. Released programs may rely on that with `--once`.
+/// With an unset variable as its text, a job would be done without any work.
 fn check_shell_text(arguments: &LockArgs) -> anyhow::Result<()> {
     let is_empty =
         arguments.shell_text.as_ref().is_some_and(|text| text.as_encoded_bytes().trim_ascii().is_empty());
-    if let Some(option) = arguments.once.option().filter(|_| is_empty) {
-        ensure!(option == "--once", "the text of -c is empty; to record a run without work, use `true`");
-        say!("palisade: warning: the text of -c is empty, so this run does nothing, but counts as done");
-    }
+    let records_run = arguments.once.option().is_some();
+    ensure!(!(is_empty && records_run), "the text of -c is empty; to record a run without work, use `true`");
     Ok(())
 }

@@ -98,9 +98,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &WatchArgs) -> Result<Exit
                 lines.iter().map(|line| columns::hanging(line)).collect::<Vec<_>>()
             }
             Format::Json => messages(update, position)
-                .filter_map(|event| {
-                    crate::output::json_line(&v1::WatchResponse { event: Some(event) }).transpose()
-                })
+                .map(|event| crate::output::json_line(&v1::WatchResponse { event: Some(event) }))
                 .collect::<Result<_, _>>()?,
         };
         let mut out = io::stdout().lock();

@@ -3,7 +3,6 @@
 use palisade_client::{CallError, Client};
 use palisade_core::ids::WallTime;
 use palisade_host::{Clock, SystemClock};
-use palisade_proto::convert::ErrorName;
 use palisade_proto::convert::common::wall_time;
 use palisade_proto::v1;
 
@@ -27,17 +26,6 @@ const PAUSES: Columns = Columns {
     names: &["LOCK", "HOLDER"],
     optional: &["TOKEN"],
 };
-
-/// Returns the details, or `None` if the nodes don't know the request.
-pub(crate) async fn read(
-    client: &Client,
-    request: v1::ListIncidentDetailsRequest,
-) -> Result<Option<v1::ListIncidentDetailsResponse>, CallError> {
-    match client.list_incident_details(request).await {
-        Err(CallError::Refused { name, .. }) if name == ErrorName::BadArgument.as_str() => Ok(None),
-        result => result.map(Some),
-    }
-}
 
 /// Returns the text of the `incidents` with their details. Accepted late writes come first, because they can have damaged data.
 pub(crate) fn around(incidents: String, details: &v1::ListIncidentDetailsResponse, output: Output) -> String {

@@ -2,7 +2,7 @@
 //!
 //! Each paragraph of that file starts with the name of a command, and has its most common example first.
 
-const TEXT: &str = concat!(include_str!("examples.txt"), "\n", include_str!("../compat/examples.txt"));
+const TEXT: &str = include_str!("examples.txt");
 
 /// Returns the indented examples of a command, such as `admin break`. A backslash continues an example in the next line.
 pub(super) fn of(path: &str) -> Vec<String> {

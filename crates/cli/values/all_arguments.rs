@@ -24,9 +24,9 @@ fn accepts(arg: &Arg, text: &str) -> bool {
 
 /// Asserts that the selected arguments accept all spellings, and that there are at least `count_min` such arguments.
 fn check(is_selected: impl Fn(&Arg) -> bool, spellings: &[&str], count_min: usize) {
-    let mut selected = arguments(&crate::compat::add_names(crate::Cli::command()));
-    // Only the program itself starts its hidden helper processes.
     let program = crate::Cli::command();
+    let mut selected = arguments(&program);
+    // Only the program itself starts its hidden helper processes.
     let hidden: Vec<_> =
         program.get_subcommands().filter(|command| command.is_hide_set()).map(Command::get_name).collect();
     selected.retain(|(name, arg)| {

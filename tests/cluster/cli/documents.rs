@@ -13,7 +13,7 @@ use tokio::net::TcpListener;
 use super::palisade;
 
 /// Commands that this test leaves out. They print no JSON, need more than a cluster, or have their own tests.
-const LEFT_OUT: [&str; 19] = [
+const LEFT_OUT: [&str; 18] = [
     "fence",
     "doctor",
     "access",
@@ -25,7 +25,6 @@ const LEFT_OUT: [&str; 19] = [
     "shards",
     "admin",
     "watch",
-    "storage",
     "bench",
     "conform",
     "demo",

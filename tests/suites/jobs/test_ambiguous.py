@@ -51,7 +51,7 @@ def test_job_that_would_stop_in_silence_is_refused(shell, option):
 
 def test_empty_text_is_no_silent_success(shell):
     assert shell.run("palisade", "lock", shell.lock, "--schedule", "@daily", "-c", " ") == 125
-    assert shell.run("palisade", "-q", "lock", shell.lock, "--once", "a", "-c", "") == 0 and "is empty" in shell.read("stderr")
+    assert shell.run("palisade", "-q", "lock", shell.lock, "--once", "a", "-c", "") == 125 and "is empty" in shell.read("stderr")
 
 
 @pytest.mark.parametrize("words", ["{} \u2013once 7", "\u2014once 7 {}", "{} \u2212n", "{}\u00a0--once 7"])

@@ -10,7 +10,6 @@ use anyhow::anyhow;
 use palisade_client::{Client, Context, CredentialKind};
 use palisade_core::ids::Principal;
 use palisade_core::rights::Right;
-use palisade_host::tls::certificates_of;
 use palisade_proto::v1;
 
 pub(crate) use self::args::AccessArgs;
@@ -140,8 +139,7 @@ impl Access<'_> {
         let non_empty = |text: String| (!text.is_empty()).then_some(text);
         let context = Context {
             endpoints,
-            // A node of an earlier release sends its whole file, even with a private key.
-            authority: non_empty(certificates_of(&issued.authority)),
+            authority: non_empty(issued.authority),
             token: non_empty(issued.access_token),
             server_name: non_empty(issued.server_name),
             ..Context::default()

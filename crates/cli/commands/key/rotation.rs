@@ -12,7 +12,6 @@ use std::path::Path;
 
 use anyhow::anyhow;
 use palisade_client::{Client, ClientConfig, Context};
-use palisade_core::command::ClusterVersion;
 use palisade_host::SystemEntropy;
 use palisade_host::tls::NODE_NAME;
 use palisade_proto::v1::{self, node::Role};
@@ -32,8 +31,8 @@ struct KeyUsers {
     /// If the user's context has an access token of `root`, this is the ID of the key that issued it. The cluster doesn't know
     /// about root's access tokens, because they are created offline from the key file. So only this one can be checked.
     root_key_id: Option<String>,
-    /// No hold has a higher grant index so far. `None` if a node may be too old to read a file with retired keys.
-    last_grant_index: Option<u64>,
+    /// No hold has a higher grant index so far.
+    last_grant_index: u64,
 }
 
 pub(super) async fn status(globals: &Globals, file: &Path) -> Result<Exit, Failure> {
@@ -55,10 +54,7 @@ pub(super) async fn rotate(globals: &Globals, file: &Path) -> Result<Exit, Failu
         );
         return Err(Failure::new(Exit::NO, error));
     }
-    match users.last_grant_index {
-        Some(index) => key.rotate_keeping_holders(&SystemEntropy, index),
-        None => key.rotate(&SystemEntropy),
-    }
+    key.rotate_keeping_holders(&SystemEntropy, users.last_grant_index);
     key.replace(file)?;
     print(globals, file, &key, &users.obstacles(&key))?;
     remind_of_stored_copy(file);
@@ -102,9 +98,7 @@ impl KeyUsers {
                 anyhow!("the key belongs to the cluster {ours}, but the context to {theirs}; pass --context");
             return Err(Failure::new(Exit::USAGE, error));
         }
-        // Retired keys came with the same release as this version.
-        let reads_retired_keys = status.cluster_version >= u32::from(ClusterVersion::REMEMBERS_JOBS.0);
-        let last_grant_index = reads_retired_keys.then(|| status.token_base + committed(&status));
+        let last_grant_index = status.token_base + committed(&status);
         Ok(Self {
             nodes: status.nodes,
             principals: client.principals().await?,

@@ -1,6 +1,4 @@
-//! Ignores the environment variables of `palisade serve` that releases up to 0.4.0 didn't read, unless they are usable.
-//!
-//! An environment file may have had one of these names for years, with any value. Its node must still start after an upgrade.
+//! Ignores an unusable value in some environment variables of `palisade serve`, with a warning. docs/reference/server.md lists them.
 
 use std::error::Error;
 use std::ffi::{OsStr, OsString};

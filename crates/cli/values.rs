@@ -7,40 +7,29 @@ use std::time::Duration;
 use clap::builder::TypedValueParser;
 use clap::parser::ValueSource;
 use clap::{Arg, Command};
+use jiff::SpanRelativeTo;
+use jiff::fmt::friendly::SpanParser;
 use palisade_core::rights::{Right, RightError};
+
+const DURATION_FORM: &str = "a duration needs a unit (w, d, h, m, s or ms), with larger units first and no fraction of a day, \
+                             for example 500ms, 1.5h or 1m30s";
 
 /// Parses a duration such as 500ms, 1.5 m, 1m 30s or 2 days. Only 0 needs no unit.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    let (mut total, mut rest) = (Duration::ZERO, text.trim());
-    if rest == "0" {
-        return Ok(total);
+    let text = text.trim().to_lowercase();
+    if text == "0" {
+        return Ok(Duration::ZERO);
     }
-    if rest.starts_with('-') {
+    if text.starts_with('-') {
         return Err("it must not be negative".to_owned());
     }
-    let is_digit = |c: char| c.is_ascii_digit() || c == '.';
-    loop {
-        let (number, tail) = rest.split_at(rest.find(|c| !is_digit(c)).unwrap_or(rest.len()));
-        let (unit, tail) = tail.split_at(tail.find(is_digit).unwrap_or(tail.len()));
-        let seconds = match unit.trim().to_lowercase().as_str() {
-            "ms" | "msec" | "millisecond" | "milliseconds" => 0.001,
-            "s" | "sec" | "secs" | "second" | "seconds" => 1.0,
-            "m" | "min" | "mins" | "minute" | "minutes" => 60.0,
-            "h" | "hr" | "hrs" | "hour" | "hours" => 3_600.0,
-            "d" | "day" | "days" => 86_400.0,
-            "w" | "week" | "weeks" => 604_800.0,
-            "" => return Err("a duration needs a unit, for example 500ms, 10s or 1m30s".to_owned()),
-            "," => return Err("write a decimal point instead of the comma, as in 1.5s".to_owned()),
-            _ => return Err(format!("unknown unit {:?}; use ms, s, m, h or d", unit.trim())),
-        };
-        let number: f64 = number.parse().map_err(|_| format!("{number:?} is not a number"))?;
-        let part = Duration::try_from_secs_f64(number * seconds).map_err(|error| error.to_string())?;
-        total = total.checked_add(part).ok_or("the duration is too long")?;
-        if tail.is_empty() {
-            return Ok(total);
-        }
-        rest = tail;
+    // jiff reads a comma as a decimal point, so 1,500ms would be 1.5 ms.
+    if text.contains(',') {
+        return Err("write a decimal point instead of the comma, as in 1.5s".to_owned());
     }
+    let span = SpanParser::new().parse_span(&text);
+    let length = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
+    length.and_then(Duration::try_from).map_err(|_| DURATION_FORM.to_owned())
 }
 
 /// Parses a whole number such as 10000, 10,000 or 10_000.
@@ -167,13 +156,14 @@ mod tests {
         assert_eq!(duration("1.5m"), Ok(Duration::from_secs(90)));
         assert_eq!(duration("1m30s"), Ok(Duration::from_secs(90)));
         assert_eq!(duration("1h2m3s"), Ok(Duration::from_secs(3_723)));
+        assert_eq!(duration("1w 2 days"), Ok(Duration::from_hours(9 * 24)));
         assert_eq!(duration("0s"), Ok(Duration::ZERO));
         assert_eq!(duration("0"), Ok(Duration::ZERO));
     }
 
     #[test]
     fn duration_without_number_or_unit_is_an_error() {
-        for bad in ["", "10", "s", "1.2.3s", "10y", "-1s", "1m30", "1m s"] {
+        for bad in ["", "10", "s", "1.2.3s", "10y", "-1s", "1m30", "1m s", "1mo", "5m ago"] {
             assert!(duration(bad).is_err(), "{bad}");
         }
     }

@@ -155,6 +155,6 @@ fn parse_line(text: &str) -> anyhow::Result<Line> {
 
 /// Returns the last line of a file. `hash` has got all text before that line.
 pub(crate) fn end_of(items: u64, hash: Sha256) -> Value {
-    let sha256: String = hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect();
+    let sha256 = base16ct::lower::encode_string(&hash.finalize());
     json!({ "end": { "items": items, "sha256": sha256 } })
 }

@@ -65,7 +65,7 @@ impl Keys {
 
     pub(super) fn of_issued(issued: Issued) -> Result<Self, BucketError> {
         let now = SystemTime::now();
-        let end = issued.expiration.and_then(|text| chrono::DateTime::parse_from_rfc3339(&text).ok());
+        let end = issued.expiration.and_then(|text| text.parse::<jiff::Timestamp>().ok());
         let left =
             end.map_or(2 * RENEW_BEFORE, |end| SystemTime::from(end).duration_since(now).unwrap_or_default());
         let token = issued.session_token.or(issued.token).filter(|token| !token.is_empty());

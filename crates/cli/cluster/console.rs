@@ -9,6 +9,7 @@ use palisade_client::Context;
 use palisade_core::ids::{LockName, WallTime};
 use palisade_host::Host;
 use palisade_host::{Clock, SystemClock};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::time::timeout;
 
 /// A timeline shows this many milliseconds before its first event and after its last one.
@@ -41,13 +42,12 @@ fn host_and_port(endpoint: &str) -> &str {
     endpoint.trim_start_matches("http://").trim_end_matches('/')
 }
 
+/// The characters of a lock name that a URL escapes.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'/');
+
 /// Returns the URL of a lock's timeline for a time range. `overview` is the URL of the overview page.
 pub(crate) fn timeline(overview: &str, lock: &LockName, time: Range<WallTime>) -> String {
-    let escape = |byte: u8| match byte {
-        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'/' => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    };
-    let name: String = lock.as_str().bytes().map(escape).collect();
+    let name = utf8_percent_encode(lock.as_str(), ESCAPED);
     let (from, to) = ((time.start.0 / 1_000).saturating_sub(MARGIN_MS), time.end.0 / 1_000 + MARGIN_MS);
     format!("{overview}lock?name={name}&from={from}&to={to}")
 }

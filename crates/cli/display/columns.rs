@@ -4,6 +4,9 @@
 //! and a line below the table names them.
 //! Output that doesn't go to a terminal stays complete, so that `grep` finds everything.
 
+use textwrap::core::display_width;
+use textwrap::{Options, WordSplitter};
+
 use super::terminal;
 use crate::output::table;
 
@@ -127,7 +130,7 @@ pub(crate) fn hanging(text: &str) -> String {
     const INDENT: &str = "    ";
     let Some(width) = terminal::width() else { return text.to_owned() };
     let hang = |line: &str| {
-        if visible_length(line) <= width {
+        if display_width(line) <= width {
             return line.to_owned();
         }
         let pieces = wrapped(line, width.saturating_sub(INDENT.len()));
@@ -139,39 +142,14 @@ pub(crate) fn hanging(text: &str) -> String {
 /// Returns the label followed by the text. On a terminal, long text is wrapped, and indented by the width of the label.
 pub(crate) fn labeled(label: &str, text: &str) -> String {
     let Some(width) = terminal::width() else { return format!("{label}{text}") };
-    let indentation = visible_length(label);
+    let indentation = display_width(label);
     let lines = wrapped(text, width.saturating_sub(indentation));
     format!("{label}{}", lines.replace('\n', &format!("\n{:indentation$}", "")))
 }
 
 /// Breaks text into lines of at most `width` characters. A longer word gets its own line.
 pub(crate) fn wrapped(text: &str, width: usize) -> String {
-    let mut lines = String::new();
-    let mut column = 0;
-    for word in text.split(' ') {
-        let length = visible_length(word);
-        if column > 0 && column + 1 + length > width {
-            lines.push('\n');
-            column = 0;
-        } else if column > 0 {
-            lines.push(' ');
-            column += 1;
-        }
-        lines.push_str(word);
-        column += length;
-    }
-    lines
-}
-
-/// Returns the number of characters without the escape sequences of colors.
-fn visible_length(word: &str) -> usize {
-    let mut pieces = word.split("\x1b[");
-    let first = pieces.next().map_or(0, |text| text.chars().count());
-    first
-        + pieces
-            .filter_map(|piece| piece.split_once('m'))
-            .map(|(_, text)| text.chars().count())
-            .sum::<usize>()
+    textwrap::fill(text, Options::new(width).break_words(false).word_splitter(WordSplitter::NoHyphenation))
 }
 
 #[cfg(test)]

@@ -89,8 +89,11 @@ pub(crate) struct RunLockedArgs {
 
 /// Parses a duration. A plain number means seconds, as in `flock -w 30`.
 fn seconds_or_duration(text: &str) -> Result<Duration, String> {
-    crate::values::count(text).map(Duration::from_secs).or_else(|_| {
-        if text.trim().parse::<f64>().is_ok() { duration(&format!("{text}s")) } else { duration(text) }
+    crate::values::count(text).map(Duration::from_secs).or_else(|_| match text.trim().parse() {
+        Ok(seconds) if seconds >= 0.0 => {
+            Duration::try_from_secs_f64(seconds).map_err(|error| error.to_string())
+        }
+        _ => duration(text),
     })
 }
 

@@ -43,7 +43,7 @@ impl HeldSlot {
 
     /// Returns the form that `palisade_holds` parses.
     fn encode(&self, cluster: &str) -> String {
-        let lock: String = self.lock.bytes().map(|byte| format!("{byte:02x}")).collect();
+        let lock = base16ct::lower::encode_string(self.lock.as_bytes());
         format!("{cluster}:{}:{}:{lock}", self.slot, self.token)
     }
 }

@@ -81,7 +81,7 @@ fn encode_named_type(fields: &Map<String, Value>) -> Option<Result<Encoded, Stri
         "fixed64" => value.as_number().and_then(to_64_bits).map(|bits| Encoded::Fixed64(bits.to_le_bytes())),
         "float" => value.as_f64().map(|value| Encoded::Fixed32((value as f32).to_le_bytes())),
         "double" => value.as_f64().map(|value| Encoded::Fixed64(value.to_le_bytes())),
-        "hex" => value.as_str().and_then(unhex).map(Encoded::Bytes),
+        "hex" => value.as_str().and_then(|hex| base16ct::mixed::decode_vec(hex).ok()).map(Encoded::Bytes),
         _ => return None,
     };
     Some(encoded.ok_or_else(|| format!("{value} is not a valid {kind}")))
@@ -91,12 +91,6 @@ fn encode_named_type(fields: &Map<String, Value>) -> Option<Result<Encoded, Stri
 fn to_32_bits(value: &Number) -> Option<u32> {
     let signed = value.as_i64().and_then(|value| i32::try_from(value).ok()).map(i32::cast_unsigned);
     value.as_u64().and_then(|value| u32::try_from(value).ok()).or(signed)
-}
-
-fn unhex(text: &str) -> Option<Vec<u8>> {
-    let digits: Option<Vec<u32>> = text.chars().map(|digit| digit.to_digit(16)).collect();
-    let digits = digits.filter(|digits| digits.len() % 2 == 0)?;
-    digits.chunks(2).map(|pair| u8::try_from(pair[0] << 4 | pair[1]).ok()).collect()
 }
 
 /// Appends a field: first its tag, which combines the field number and the wire type, and then its value.

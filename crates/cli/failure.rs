@@ -7,10 +7,7 @@ use palisade_client::{AcquireError, CallError, ConfigError, ContextError, OpenEr
 use palisade_proto::convert::ErrorName;
 use palisade_server::{Failure as NodeFailure, KeyError, NodeError};
 
-use crate::bucket::BucketError;
 use crate::exit::Exit;
-use crate::job::FenceError;
-use crate::postgres::DatabaseError;
 
 /// An error of a command, with the exit code that it leads to.
 #[derive(Debug)]
@@ -86,28 +83,6 @@ impl From<KeyError> for Failure {
 impl From<ContextError> for Failure {
     fn from(error: ContextError) -> Self {
         Self::new(Exit::USAGE, error)
-    }
-}
-
-impl From<DatabaseError> for Failure {
-    fn from(error: DatabaseError) -> Self {
-        Self::new(error.exit, error)
-    }
-}
-
-impl From<BucketError> for Failure {
-    fn from(error: BucketError) -> Self {
-        Self::new(error.exit, error)
-    }
-}
-
-impl From<FenceError> for Failure {
-    fn from(error: FenceError) -> Self {
-        match error {
-            FenceError::Cluster(error) => error.into(),
-            FenceError::Database(error) => error.into(),
-            FenceError::Bucket(error) => error.into(),
-        }
     }
 }
 

@@ -7,6 +7,7 @@ use http::{Response, StatusCode};
 use serde::Deserialize;
 
 use crate::exit::Exit;
+use crate::failure::Failure;
 
 /// Maximum number of characters of a store's own message.
 const MESSAGE_CHARS_MAX: usize = 300;
@@ -126,6 +127,12 @@ impl fmt::Display for BucketError {
 }
 
 impl Error for BucketError {}
+
+impl From<BucketError> for Failure {
+    fn from(error: BucketError) -> Self {
+        Self::new(error.exit, error)
+    }
+}
 
 impl Refusal {
     pub(super) fn read(body: &[u8]) -> Self {

@@ -8,6 +8,7 @@ use palisade_client::{CallError, Client};
 use crate::bucket::{Address, BucketError, Destination, Publication};
 use crate::child::Kind;
 use crate::exit::Exit;
+use crate::failure::Failure;
 use crate::postgres::{DatabaseError, FenceArg, Fencing, HeldSlot, cluster_id};
 
 /// The resources in which this process claims for its jobs.
@@ -135,3 +136,13 @@ impl fmt::Display for FenceError {
 }
 
 impl std::error::Error for FenceError {}
+
+impl From<FenceError> for Failure {
+    fn from(error: FenceError) -> Self {
+        match error {
+            FenceError::Cluster(error) => error.into(),
+            FenceError::Database(error) => error.into(),
+            FenceError::Bucket(error) => error.into(),
+        }
+    }
+}

@@ -6,6 +6,7 @@ use std::fmt;
 use tokio_postgres::error::DbError;
 
 use crate::exit::Exit;
+use crate::failure::Failure;
 
 /// The database can't do what was asked. Invariant: the text has no password.
 #[derive(Debug)]
@@ -101,3 +102,9 @@ impl fmt::Display for DatabaseError {
 }
 
 impl Error for DatabaseError {}
+
+impl From<DatabaseError> for Failure {
+    fn from(error: DatabaseError) -> Self {
+        Self::new(error.exit, error)
+    }
+}

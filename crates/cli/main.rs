@@ -1,7 +1,7 @@
 //! The `palisade` program: parses the arguments, runs the command, and returns its exit code.
 //!
-//! `Command` lists the commands, and the module `commands` implements them. `child` manages the process that `palisade lock`
-//! starts.
+//! `Command` lists the commands, and the module `commands` implements them. `running::child` manages the process that
+//! `palisade lock` starts.
 
 // `println!` and `eprintln!` panic if the output is closed. In `palisade lock`, such a panic would release the lock while the
 // command is still running. Use `say!` instead.
@@ -12,33 +12,13 @@ mod output;
 
 mod args;
 mod backups;
-mod bucket;
-mod certificates;
-mod child;
 mod cluster;
 mod commands;
-mod dispatch;
 mod display;
 mod exit;
-mod failure;
-mod files;
 mod help;
-mod job;
-mod json_log;
-mod locked;
-mod log_limit;
-mod logging;
-mod postgres;
-#[cfg(test)]
-mod references;
-mod schedule;
-mod stderr;
-mod svg;
-mod test_cluster;
-mod topics;
-mod values;
-mod variables;
-mod watchdog;
+mod running;
+mod startup;
 
 use std::ffi::OsString;
 use std::io::IsTerminal;
@@ -48,8 +28,7 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use args::Globals;
-use child::ExecChildArgs;
+use args::{Globals, values};
 use commands::access::AccessArgs;
 use commands::admin::AdminCommand;
 use commands::backup::BackupArgs;
@@ -83,6 +62,11 @@ use commands::watch::WatchArgs;
 use commands::who::WhoArgs;
 use commands::why::WhyArgs;
 use exit::Exit;
+use help::{topics, variables};
+use output::{json_log, stderr};
+use running::child::{self, ExecChildArgs};
+use running::locked;
+use startup::{dispatch, logging};
 
 /// A node makes many small allocations. This allocator gives 8 % more acquisitions per second than the default one, but needs
 /// more memory (measured with `benches/peers/compare` and 64 tasks).

@@ -15,10 +15,10 @@ use serde_json::json;
 use sha2::{Digest, Sha256};
 
 use super::parser::{FILE_BYTES_MAX, LINE_BYTES_MAX, TOO_LARGE, end_of, parse, read_header};
+use crate::args::files::is_standard_stream;
 use crate::display::status_line::Progress;
 use crate::exit::Exit;
-use crate::failure::Failure;
-use crate::files::is_standard_stream;
+use crate::exit::failure::Failure;
 
 /// Reads a backup, and passes each item to `each`. Returns its header. If this fails, the items must not be used.
 pub(crate) fn read(path: &Path, mut each: impl FnMut(Line)) -> Result<v1::BackupHeader, Failure> {

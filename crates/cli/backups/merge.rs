@@ -11,7 +11,7 @@ use palisade_proto::convert::backup::Line;
 use palisade_proto::v1;
 
 use super::file;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 
 /// An item and its line in the file.
 type Saved = (BackupItem, String);

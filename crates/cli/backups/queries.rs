@@ -9,7 +9,7 @@ use palisade_proto::v1;
 
 use super::file;
 use super::parser::ended_hold;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 
 pub(crate) fn history(path: &Path, query: &HistoryQuery) -> Result<v1::GetHistoryResponse, Failure> {
     let mut holds: Vec<v1::EndedHold> = Vec::new();

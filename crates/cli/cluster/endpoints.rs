@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::client;
 use crate::args::Globals;
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 use crate::output::span;
 
 /// The address at which `palisade dev` and a local node listen by default.

@@ -2,6 +2,7 @@
 
 pub(crate) mod console;
 pub(crate) mod endpoints;
+pub(crate) mod test_cluster;
 
 use anyhow::Context;
 use palisade_client::{Client, ClientConfig, Discovery};
@@ -9,7 +10,7 @@ use palisade_core::ids::ClientName;
 
 use crate::args::Globals;
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 
 /// Returns the settings of a client. Others see `name` as the holder of its locks. The default is the host name and process ID.
 pub(crate) fn client_config(globals: &Globals, name: Option<&str>) -> Result<ClientConfig, Failure> {

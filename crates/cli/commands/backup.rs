@@ -11,12 +11,12 @@ use palisade_server::{BackupSource, OpenError, read_stopped_node};
 use serde_json::json;
 
 use crate::args::Globals;
+use crate::args::files::is_standard_stream;
 use crate::backups::file::Writer;
 use crate::cluster::endpoints::connect;
 use crate::display::status_line::Progress;
 use crate::exit::Exit;
-use crate::failure::Failure;
-use crate::files::is_standard_stream;
+use crate::exit::failure::Failure;
 use crate::output::Output;
 
 /// `palisade backup`

@@ -7,10 +7,10 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use crate::args::Globals;
-use crate::bucket::{Address, Cleaning, Destination, Pointer, RUNS_LISTED_MAX, Store};
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 use crate::output::{Output, table};
+use crate::running::bucket::{Address, Cleaning, Destination, Pointer, RUNS_LISTED_MAX, Store};
 
 /// Time between two lines that show the progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -43,7 +43,7 @@ struct CleanArgs {
     #[arg(value_name = "s3://BUCKET/PREFIX", value_parser = Address::parse)]
     address: Address,
     /// Keep only this many published runs, including the current one [default: all]
-    #[arg(long, value_name = "RUNS", value_parser = crate::values::count_in::<usize>(1..=RUNS_LISTED_MAX as u64))]
+    #[arg(long, value_name = "RUNS", value_parser = crate::args::values::count_in::<usize>(1..=RUNS_LISTED_MAX as u64))]
     keep: Option<usize>,
     /// Show what would be removed without removing it
     #[arg(long)]

@@ -13,12 +13,12 @@ use palisade_proto::v1;
 use palisade_proto::v1::check_result::State;
 
 use crate::args::Globals;
+use crate::args::values::{count, count_in};
 use crate::cluster::endpoints::connect;
 use crate::display::columns;
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 use crate::output::{Output, Tone};
-use crate::values::{count, count_in};
 
 /// `palisade check`
 #[derive(Debug, Args)]

@@ -7,10 +7,10 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, Subcommand};
 use serde_json::{Value, json};
 
+use crate::args::files;
 use crate::args::{Globals, command_word};
 use crate::exit::Exit;
-use crate::failure::Failure;
-use crate::files;
+use crate::exit::failure::Failure;
 use crate::output::{Output, table};
 
 /// `palisade config`

@@ -10,12 +10,12 @@ use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::args::{Format, Globals};
-use crate::child::Kind;
 use crate::cluster::client;
 use crate::display::view;
 use crate::exit::Exit;
-use crate::failure::Failure;
-use crate::locked::{self, EXIT_CODES, LockPlan, RunLockedArgs};
+use crate::exit::failure::Failure;
+use crate::running::child::Kind;
+use crate::running::locked::{self, EXIT_CODES, LockPlan, RunLockedArgs};
 
 /// Arguments of `palisade elect`.
 #[derive(Debug, Args)]
@@ -35,7 +35,7 @@ pub(crate) struct ElectArgs {
     #[arg(long, conflicts_with_all = ["value", "command"])]
     pub(crate) observe: bool,
     /// With --observe, exit after showing this many leaders
-    #[arg(long, value_name = "LEADERS", requires = "observe", value_parser = crate::values::count::<u64>)]
+    #[arg(long, value_name = "LEADERS", requires = "observe", value_parser = crate::args::values::count::<u64>)]
     pub(crate) count: Option<u64>,
     /// After losing leadership, campaign again and restart the command [default: exit with 123]
     #[arg(long, conflicts_with = "observe")]
@@ -67,7 +67,7 @@ it has been replaced.
 /// Runs `palisade elect`.
 ///
 /// Call this on the main thread, because the kernel kills the command when the thread that started it ends (see
-/// [`crate::child::spawn`]).
+/// [`crate::running::child::spawn`]).
 pub(crate) async fn run(globals: &Globals, arguments: &ElectArgs) -> Result<Exit, Failure> {
     let name = LockName::new(&arguments.name).map_err(|error| Failure::new(Exit::USAGE, error))?;
     if arguments.observe {
@@ -96,7 +96,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &ElectArgs) -> Result<Exit
 async fn observe(globals: &Globals, name: LockName, count: Option<u64>) -> Result<Exit, Failure> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    crate::watchdog::start()?;
+    crate::output::watchdog::start()?;
     let client = client(globals)?;
     let mut observer = client.election(name.clone()).observe();
     let mut shown = 0;

@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 
 use crate::args::Globals;
 use crate::display::columns::{self, with_prose};
+use crate::exit::failure::Failure;
 use crate::exit::{self, Exit};
-use crate::failure::Failure;
+use crate::help::topics::client_errors::{self, ClientError};
 use crate::output::Output;
-use crate::topics::client_errors::{self, ClientError};
 
 const SCHEMA: &str = "palisade.explain/1";
 

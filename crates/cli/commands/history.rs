@@ -18,7 +18,7 @@ use crate::cluster::endpoints::connect;
 use crate::display::columns::Columns;
 use crate::display::{runs, view};
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 use crate::output::{Output, span};
 
 /// `palisade history`
@@ -27,10 +27,10 @@ pub(crate) struct HistoryArgs {
     /// Name of the lock
     pub(crate) name: String,
     /// Maximum number of holds to show, newest first
-    #[arg(long, default_value_t = 100, value_parser = crate::values::count::<u32>)]
+    #[arg(long, default_value_t = 100, value_parser = crate::args::values::count::<u32>)]
     pub(crate) limit: u32,
     /// Show only holds before this ID, taken from the previous page
-    #[arg(long, value_name = "ID", default_value_t = 0, hide_default_value = true, value_parser = crate::values::count::<u64>)]
+    #[arg(long, value_name = "ID", default_value_t = 0, hide_default_value = true, value_parser = crate::args::values::count::<u64>)]
     pub(crate) before: u64,
     /// Read the history from this backup file [default: ask the running cluster]
     #[arg(long, value_name = "FILE")]

@@ -23,7 +23,7 @@ use crate::display::group::{group_of, shard_list};
 use crate::display::names::shown;
 use crate::display::{incident_details, view};
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 use crate::output::{Output, span};
 
 /// `palisade incidents`
@@ -40,10 +40,10 @@ pub(crate) struct IncidentsArgs {
     #[arg(long, value_name = "TIME")]
     pub(crate) since: Option<Since>,
     /// Maximum number of incidents to show, newest first
-    #[arg(long, default_value_t = 100, value_parser = crate::values::count::<u32>)]
+    #[arg(long, default_value_t = 100, value_parser = crate::args::values::count::<u32>)]
     pub(crate) limit: u32,
     /// Show only incidents before this ID, taken from the previous page
-    #[arg(long, value_name = "ID", default_value_t = 0, hide_default_value = true, value_parser = crate::values::count::<u64>)]
+    #[arg(long, value_name = "ID", default_value_t = 0, hide_default_value = true, value_parser = crate::args::values::count::<u64>)]
     pub(crate) before: u64,
     /// Read the incidents from this backup file [default: ask the running cluster]
     #[arg(long, value_name = "FILE")]

@@ -17,7 +17,7 @@ use crate::display::names::shown;
 use crate::display::repeat::{RepeatArgs, repeat};
 use crate::display::{runs, view};
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 use crate::output::{Output, span};
 
 /// `palisade jobs`
@@ -27,7 +27,7 @@ pub(crate) struct JobsArgs {
     #[arg(value_name = "TEXT", default_value = "", hide_default_value = true)]
     search: String,
     /// Maximum number of jobs to list
-    #[arg(long, default_value_t = 100, value_parser = crate::values::count_in::<u32>(1..=1_000_000))]
+    #[arg(long, default_value_t = 100, value_parser = crate::args::values::count_in::<u32>(1..=1_000_000))]
     limit: u32,
     /// Delete this job, including its schedule, keys and runs; a later invocation runs again, even with an old key
     #[arg(long, value_name = "NAME", conflicts_with_all = ["search", "limit", "watch"])]

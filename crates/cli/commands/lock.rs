@@ -10,11 +10,11 @@ use palisade_client::Part;
 use palisade_core::ids::LockName;
 
 use crate::args::Globals;
-use crate::bucket::Address;
-use crate::child::Kind;
 use crate::exit::Exit;
-use crate::failure::Failure;
-use crate::locked::{self, EXIT_CODES, LockPlan, OnceArgs, RunLockedArgs, names};
+use crate::exit::failure::Failure;
+use crate::running::bucket::Address;
+use crate::running::child::Kind;
+use crate::running::locked::{self, EXIT_CODES, LockPlan, OnceArgs, RunLockedArgs, names};
 
 /// Arguments of `palisade lock`.
 #[derive(Debug, Args)]
@@ -39,10 +39,10 @@ pub(crate) struct LockArgs {
     #[arg(short = 'x', short_alias = 'e', long, conflicts_with = "shared", hide_short_help = true)]
     exclusive: bool,
     /// Use the lock as a semaphore with this many slots, each with its own fencing tokens; all clients must use the same number
-    #[arg(long, value_name = "SLOTS", hide_short_help = true, value_parser = crate::values::count::<u32>)]
+    #[arg(long, value_name = "SLOTS", hide_short_help = true, value_parser = crate::args::values::count::<u32>)]
     pub(crate) capacity: Option<u32>,
     /// Number of slots to acquire [default: 1]
-    #[arg(long, value_name = "SLOTS", requires = "capacity", hide_short_help = true, value_parser = crate::values::count::<u32>)]
+    #[arg(long, value_name = "SLOTS", requires = "capacity", hide_short_help = true, value_parser = crate::args::values::count::<u32>)]
     pub(crate) slots: Option<u32>,
     /// Pass the previous holder's checkpoint to the command, and save the command's new checkpoint for the next holder (up to 4
     /// KiB)
@@ -144,7 +144,7 @@ pub(crate) fn without_separator(lock: clap::Command) -> clap::Command {
 /// Runs `palisade lock`.
 ///
 /// Call this on the main thread, because the kernel kills the command when the thread that started it ends (see
-/// [`crate::child::spawn`]).
+/// [`crate::running::child::spawn`]).
 pub(crate) async fn run(globals: &Globals, arguments: &LockArgs) -> Result<Exit, Failure> {
     let usage = |error: anyhow::Error| Failure::new(Exit::USAGE, error);
     names::check(&arguments.names, &arguments.command).map_err(usage)?;

@@ -9,7 +9,7 @@ use crate::display::columns::Columns;
 use crate::display::repeat::{RepeatArgs, repeat};
 use crate::display::view;
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 
 /// `palisade locks`
 #[derive(Debug, Args)]
@@ -18,7 +18,7 @@ pub(crate) struct LocksArgs {
     #[arg(default_value = "", hide_default_value = true)]
     pub(crate) prefix: String,
     /// Maximum number of locks to list (1 to 1000)
-    #[arg(long, default_value_t = 1_000, value_parser = crate::values::count::<u32>)]
+    #[arg(long, default_value_t = 1_000, value_parser = crate::args::values::count::<u32>)]
     pub(crate) limit: u32,
     /// Show only locks whose names sort after NAME, to get the next page
     #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]

@@ -7,7 +7,7 @@ use anyhow::Context;
 use clap::{Args, Command};
 
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 
 /// `palisade man`
 #[derive(Debug, Args)]

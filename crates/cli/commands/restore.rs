@@ -25,7 +25,7 @@ use crate::display::names::shown;
 use crate::display::status_line::Progress;
 use crate::display::view;
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 use crate::output::{Output, table};
 
 /// `palisade restore`

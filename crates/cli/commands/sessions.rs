@@ -9,7 +9,7 @@ use crate::display::columns::Columns;
 use crate::display::repeat::{RepeatArgs, repeat};
 use crate::display::view;
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 
 const COLUMNS: Columns = Columns {
     header: &["SESSION", "CLIENT", "TTL", "LEASE", "HOLDS", "WAITS", "OPENED", "PAUSE", "LEFT"],
@@ -29,10 +29,10 @@ pub(crate) struct SessionsArgs {
     #[arg(default_value = "", hide_default_value = true)]
     pub(crate) client: String,
     /// Maximum number of sessions to list
-    #[arg(long, default_value_t = 1_000, value_parser = crate::values::count::<u32>)]
+    #[arg(long, default_value_t = 1_000, value_parser = crate::args::values::count::<u32>)]
     pub(crate) limit: u32,
     /// Show only sessions after this ID, taken from the previous page
-    #[arg(long, value_name = "SESSION", default_value_t = 0, hide_default_value = true, value_parser = crate::values::count::<u64>)]
+    #[arg(long, value_name = "SESSION", default_value_t = 0, hide_default_value = true, value_parser = crate::args::values::count::<u64>)]
     pub(crate) after: u64,
     #[command(flatten)]
     pub(crate) repeat: RepeatArgs,

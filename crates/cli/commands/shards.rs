@@ -14,16 +14,16 @@ use tokio::task::{JoinSet, LocalSet};
 use tokio::time::Instant;
 
 use crate::args::{Globals, duration};
-use crate::child::{
-    CommandFiles, Ended, Hold, Kind, Launch, LockEnv, ProcessGroup, Program, Signals, asks_to_end,
-};
 use crate::cluster::client_config;
 use crate::cluster::endpoints::{check_reachable, with_connection_error};
 use crate::exit::Exit;
-use crate::failure::Failure;
-use crate::job::{self, Claims, FenceError, Fences, Running, Unprotected};
+use crate::exit::failure::Failure;
 use crate::output::span;
-use crate::postgres::{FenceArg, HeldSlot};
+use crate::running::child::{
+    CommandFiles, Ended, Hold, Kind, Launch, LockEnv, ProcessGroup, Program, Signals, asks_to_end,
+};
+use crate::running::job::{self, Claims, FenceError, Fences, Running, Unprotected};
+use crate::running::postgres::{FenceArg, HeldSlot};
 
 /// A handover may take this much longer than the signals need to end the processes of a command.
 const HANDOVER_SPARE: Duration = Duration::from_secs(30);
@@ -41,7 +41,7 @@ pub(crate) struct ShardsArgs {
     /// Name of the group, which uses the locks GROUP/members and GROUP/shards
     group: String,
     /// Number of shards (1 to 10000); must be the same for all members
-    #[arg(long, value_name = "SHARDS", value_parser = crate::values::count_in::<u32>(1..=u64::from(CAPACITY_MAX)))]
+    #[arg(long, value_name = "SHARDS", value_parser = crate::args::values::count_in::<u32>(1..=u64::from(CAPACITY_MAX)))]
     count: u32,
     /// Lease TTL; an outage longer than about half of it can cost all shards (2s to 24h)
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "10s")]
@@ -125,7 +125,7 @@ enum Stall {
 /// Runs `palisade shards`.
 ///
 /// Call this on the main thread, because the kernel kills a command when the thread that started it ends (see
-/// [`crate::child::spawn`]).
+/// [`crate::running::child::spawn`]).
 pub(crate) async fn run(globals: &Globals, arguments: &ShardsArgs) -> Result<Exit, Failure> {
     let mut signals = Signals::catch()?;
     let mut config = client_config(globals, arguments.client_name.as_deref())?;

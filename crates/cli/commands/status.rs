@@ -17,7 +17,7 @@ use crate::display::columns;
 use crate::display::columns::Columns;
 use crate::display::repeat::{RepeatArgs, repeat};
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 use crate::output::{Output, Tone, span};
 
 /// `palisade status`

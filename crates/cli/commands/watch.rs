@@ -16,7 +16,7 @@ use crate::cluster::endpoints::connect;
 use crate::display::terminal::stdout_closed;
 use crate::display::{columns, view};
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 
 /// `palisade watch`
 #[derive(Debug, Args)]
@@ -45,7 +45,7 @@ pub(crate) struct WatchArgs {
     #[arg(long)]
     pub(crate) snapshot: bool,
     /// Exit after this many events
-    #[arg(long, value_name = "EVENTS", value_parser = crate::values::count::<u64>)]
+    #[arg(long, value_name = "EVENTS", value_parser = crate::args::values::count::<u64>)]
     pub(crate) count: Option<u64>,
 }
 
@@ -61,7 +61,7 @@ impl FromStr for FromPosition {
             Some((incarnation, index)) => (Some(incarnation.parse::<Incarnation>()?), index),
             None => (None, text),
         };
-        let index = crate::values::count(index).map_err(|_| format!("{index:?} is not a log index"))?;
+        let index = crate::args::values::count(index).map_err(|_| format!("{index:?} is not a log index"))?;
         Ok(Self(Position { incarnation, index }))
     }
 }

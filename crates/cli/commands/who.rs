@@ -11,7 +11,7 @@ use crate::display::group::{Group, Subject};
 use crate::display::repeat::{RepeatArgs, repeat};
 use crate::display::{columns, runs, view};
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 
 /// `palisade who`
 #[derive(Debug, Args)]

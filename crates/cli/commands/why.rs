@@ -17,7 +17,7 @@ use crate::display::incident_details::late_writes_of;
 use crate::display::names::shown;
 use crate::display::{columns, runs, view};
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 use crate::output::{Output, span};
 
 /// `palisade why`

@@ -5,7 +5,7 @@ use std::io::{IsTerminal, Write};
 use anyhow::anyhow;
 
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 
 /// Prints `what`, a sentence about the consequences, and asks whether to continue. Fails if the user declines, or if stdin
 /// isn't a terminal.

@@ -8,5 +8,6 @@ pub(crate) mod names;
 pub(crate) mod repeat;
 pub(crate) mod runs;
 pub(crate) mod status_line;
+pub(crate) mod svg;
 pub(crate) mod terminal;
 pub(crate) mod view;

@@ -10,7 +10,7 @@ use super::terminal::stdout_closed;
 use crate::args::{Globals, duration};
 use crate::cluster::endpoints::check_reachable;
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 use crate::output::Output;
 
 /// Options of commands that can repeat.
@@ -35,7 +35,7 @@ pub(crate) async fn repeat(
     };
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    crate::watchdog::start()?;
+    crate::output::watchdog::start()?;
     let mut stdout_closed = pin!(stdout_closed());
     let output = Output::repeated(globals);
     loop {

@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
-use crate::stderr::{self, Lines};
+use crate::output::stderr::{self, Lines};
 
 /// Assumed width if the terminal doesn't report one.
 const COLUMNS: usize = 80;

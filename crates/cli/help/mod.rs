@@ -5,6 +5,10 @@
 mod examples;
 pub(crate) mod hints;
 mod overview;
+#[cfg(test)]
+mod references;
+pub(crate) mod topics;
+pub(crate) mod variables;
 
 use clap::Command;
 use clap::builder::Styles;

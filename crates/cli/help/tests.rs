@@ -5,7 +5,8 @@ use std::ffi::OsString;
 use clap::{Command, CommandFactory};
 
 use super::{WIDTH, examples, for_man_pages};
-use crate::{Cli, parse, topics};
+use crate::help::topics;
+use crate::{Cli, parse};
 
 /// Height of a screen.
 const LINES_MAX: usize = 40;

@@ -1,6 +1,6 @@
 """Compares the host, the path, the identity and the proxy of a request with those of the real AWS CLI.
 
-Each setup names all its endpoints on loopback. crates/cli/bucket/endpoint.rs tests the hosts of AWS, without a request.
+Each setup names all its endpoints on loopback. crates/cli/running/bucket/endpoint.rs tests the hosts of AWS, without a request.
 """
 
 import os

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use palisade_core::ids::{LockName, Principal};
 use palisade_core::rights::{Right, RightError, Verb};
 
-use crate::values::{bytes, count, duration, right};
+use crate::args::values::{bytes, count, duration, right};
 
 /// `palisade access`
 #[derive(Debug, Args)]

@@ -11,10 +11,10 @@ use palisade_core::ids::Principal;
 use rustix::fs::{FileType, Mode};
 use tempfile::NamedTempFile;
 
+use crate::args::files;
 use crate::commands::context::show::principal;
 use crate::exit::Exit;
-use crate::failure::Failure;
-use crate::files;
+use crate::exit::failure::Failure;
 
 pub(super) enum Destination {
     Stdout,

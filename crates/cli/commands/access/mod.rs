@@ -18,7 +18,7 @@ use self::destination::Destination;
 use crate::args::Globals;
 use crate::cluster::endpoints::connect;
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 use crate::output::{Output, span};
 
 /// The client and the global options, which all subcommands need.

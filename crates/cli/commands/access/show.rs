@@ -10,7 +10,7 @@ use serde_json::json;
 use super::Access;
 use crate::display::view;
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 use crate::output::table;
 
 impl Access<'_> {

@@ -12,7 +12,7 @@ use self::settings::{DelayRuleArgs, SettingsArgs};
 use self::take::{BreakArgs, CapacityArgs, EndSessionArgs};
 use crate::args::Globals;
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 
 /// `palisade admin`
 #[derive(Debug, Subcommand)]

@@ -8,7 +8,7 @@ use palisade_proto::v1::node::Role;
 use crate::args::Globals;
 use crate::cluster::endpoints::connect;
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 use crate::output::Output;
 
 /// `palisade admin remove-node`

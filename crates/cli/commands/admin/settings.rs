@@ -7,12 +7,12 @@ use clap::Args;
 use palisade_core::ids::LockPrefix;
 use palisade_proto::v1;
 
+use crate::args::values;
 use crate::args::{Globals, duration};
 use crate::cluster::endpoints::connect;
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 use crate::output::{Output, span, table};
-use crate::values;
 
 /// `palisade admin settings`
 #[derive(Debug, Args)]

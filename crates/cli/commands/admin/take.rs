@@ -13,7 +13,7 @@ use crate::cluster::endpoints::connect;
 use crate::display::confirm::confirm;
 use crate::display::view;
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 use crate::output::Output;
 
 /// `palisade admin break`
@@ -28,10 +28,10 @@ pub(crate) struct BreakArgs {
     /// Name of the lock
     name: String,
     /// Slot to break, if the lock is a semaphore
-    #[arg(long, default_value_t = 0, value_parser = crate::values::count::<u32>)]
+    #[arg(long, default_value_t = 0, value_parser = crate::args::values::count::<u32>)]
     slot: u32,
     /// Break the lock only if it is held under this fencing token [default: the current token]
-    #[arg(long, value_parser = crate::values::count::<u64>)]
+    #[arg(long, value_parser = crate::args::values::count::<u64>)]
     token: Option<u64>,
     #[command(flatten)]
     take: TakeArgs,
@@ -47,7 +47,7 @@ Exit codes: 0 ended, 1 the session ended for another reason while this command r
 5 no such session, or it had already ended.")]
 pub(crate) struct EndSessionArgs {
     /// Session ID, as shown by `palisade sessions`
-    #[arg(required_unless_present = "of", conflicts_with = "of", value_parser = crate::values::count::<u64>)]
+    #[arg(required_unless_present = "of", conflicts_with = "of", value_parser = crate::args::values::count::<u64>)]
     session: Option<u64>,
     /// End all sessions of this principal
     #[arg(long, value_name = "PRINCIPAL", value_parser = Principal::new)]
@@ -88,7 +88,7 @@ pub(crate) struct CapacityArgs {
     /// Name of the lock
     name: String,
     /// New number of slots (1 to 10000)
-    #[arg(value_parser = crate::values::count::<u32>)]
+    #[arg(value_parser = crate::args::values::count::<u32>)]
     slots: u32,
 }
 

@@ -10,7 +10,7 @@ use super::super::status;
 use crate::args::Globals;
 use crate::cluster::endpoints::connect;
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 use crate::output::Output;
 
 pub(super) const HELP: &str = "\

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 
-use crate::values::count_in;
+use crate::args::values::count_in;
 
 /// Time for which the tasks run before each measurement starts.
 pub(super) const WARMUP: Duration = Duration::from_secs(1);

@@ -3,7 +3,7 @@
 use palisade_client::{AcquireError, CallError, LockLost, OpenError, ReleaseError};
 
 use crate::exit::Exit;
-use crate::failure::{Failure, exit_of_acquire};
+use crate::exit::failure::{Failure, exit_of_acquire};
 
 /// A failed request.
 pub(super) struct Fault {

@@ -15,7 +15,7 @@ use super::operator::Operator;
 use crate::args::Globals;
 use crate::cluster::client_config;
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 
 /// Maximum number of connections that are being opened. Thousands of handshakes at once would delay the renewals of the others.
 const OPENING_MAX: usize = 32;

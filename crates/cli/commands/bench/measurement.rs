@@ -18,7 +18,7 @@ use super::report::Row;
 use super::tally::{Tally, millis};
 use super::task::{Lock, Names, Shared, Task};
 use crate::display::view::counted;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 
 /// How long operations in flight may take after Ctrl-C, and after their timeout should have ended them.
 const GRACE: Duration = Duration::from_secs(1);

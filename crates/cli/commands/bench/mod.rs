@@ -27,7 +27,7 @@ use self::target::Target;
 use crate::args::{Format, Globals};
 use crate::cluster::endpoints::check_reachable;
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 use crate::output::Output;
 
 pub(crate) async fn run(globals: &Globals, arguments: &BenchArgs) -> Result<Exit, Failure> {

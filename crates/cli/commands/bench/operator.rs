@@ -6,9 +6,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use crate::args::Globals;
-use crate::child::Signals;
 use crate::display::status_line::StatusLine;
 use crate::exit::Exit;
+use crate::running::child::Signals;
 
 const TERMINAL_INTERVAL: Duration = Duration::from_millis(250);
 /// Without a terminal, each update is a line in a log, so they are rarer.

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::args::Globals;
 use crate::cluster::client;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 
 /// The cluster as it was before the benchmark.
 #[derive(Serialize)]

@@ -16,7 +16,7 @@ use super::fault::{Fault, FaultKind};
 use super::fleet::Connection;
 use super::pace::Pace;
 use super::tally::Tally;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 
 /// Pause after an error, so that a cluster without a leader isn't flooded with requests.
 const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(20);

@@ -15,7 +15,7 @@ use palisade_fence::keys::key_id;
 use palisade_host::SharedEntropy;
 
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 
 /// The token and sequencer of a grant. They remain usable for tests after the lock has been released.
 #[derive(Clone, Debug)]
@@ -98,7 +98,7 @@ async fn acquire(request: AcquireBuilder, timeout: Duration) -> Result<(LockGuar
 }
 
 fn not_acquired(error: AcquireError) -> Failure {
-    let exit = crate::failure::exit_of_acquire(&error);
+    let exit = crate::exit::failure::exit_of_acquire(&error);
     Failure::new(exit, anyhow::Error::from(error).context("could not acquire the lock of the service"))
 }
 

@@ -30,7 +30,7 @@ use crate::args::Globals;
 use crate::cluster::client_config;
 use crate::cluster::endpoints::check_reachable;
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 use crate::output::Output;
 
 /// `palisade conform`
@@ -86,7 +86,7 @@ pub(crate) struct ConformArgs {
     #[arg(long)]
     shared_writers: bool,
     /// Number of concurrent writers
-    #[arg(long, value_parser = crate::values::count_in::<u16>(2..=1_000), default_value_t = 32)]
+    #[arg(long, value_parser = crate::args::values::count_in::<u16>(2..=1_000), default_value_t = 32)]
     racers: u16,
 }
 

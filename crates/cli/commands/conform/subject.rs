@@ -17,7 +17,7 @@ use super::advice;
 use super::holders::{Forger, Holder, Holders};
 use super::rejection::Rejection;
 use super::wire::{Call, Response, Service, Status};
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 
 /// Maximum time for the command of `--restart`, and for the service to accept connections again.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(60);

@@ -15,9 +15,9 @@ use palisade_host::tls::{NODE_NAME, certificates_of, has_private_key};
 use palisade_server::ClusterKey;
 
 use crate::args::Globals;
+use crate::args::files;
 use crate::exit::Exit;
-use crate::failure::Failure;
-use crate::files;
+use crate::exit::failure::Failure;
 
 /// `palisade context`
 #[derive(Debug, Args)]
@@ -82,7 +82,7 @@ struct NewArgs {
     #[arg(long)]
     force: bool,
     /// Make the file world-readable, for a volume that only your containers mount
-    #[arg(long, env = "PALISADE_READABLE", value_parser = crate::values::boolean)]
+    #[arg(long, env = "PALISADE_READABLE", value_parser = crate::args::values::boolean)]
     readable: bool,
 }
 
@@ -126,7 +126,7 @@ fn create(globals: &Globals, arguments: &NewArgs) -> anyhow::Result<()> {
             "palisade: warning: --members lists peer ports, but --endpoints needs the client ports (--listen, 7170 by default)"
         );
     }
-    let endpoints = input::addresses(&crate::values::without_names(&globals.endpoints), true);
+    let endpoints = input::addresses(&crate::args::values::without_names(&globals.endpoints), true);
     let mut context = root_context(&files::read_key(&arguments.key)?, endpoints);
     if let Some(file) = &arguments.authority {
         let pem = files::read_text(file).with_context(|| format!("could not read {}", file.display()))?;

@@ -37,7 +37,7 @@ use super::dev::ports;
 use crate::args::{Globals, duration};
 use crate::cluster::console;
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 use crate::output::{Output, span};
 
 pub(crate) use self::worker::{DemoWorkerArgs, run as run_worker};
@@ -125,7 +125,7 @@ struct Cluster {
 pub(crate) async fn run(globals: &Globals, arguments: &DemoArgs) -> Result<Exit, Failure> {
     let pause = checked_pause(arguments).map_err(|error| Failure::new(Exit::USAGE, error))?;
     let failed = |error: anyhow::Error| Failure::new(Exit::NO, error);
-    let folder = crate::files::temporary_folder(tempfile::Builder::new().prefix("palisade-demo-"))?;
+    let folder = crate::args::files::temporary_folder(tempfile::Builder::new().prefix("palisade-demo-"))?;
     let demo = Demo {
         rounds: arguments.round.list(),
         ttl: arguments.ttl,
@@ -144,14 +144,14 @@ pub(crate) async fn run(globals: &Globals, arguments: &DemoArgs) -> Result<Exit,
     }
     let (recording, cluster) = result.map_err(failed)?;
     if let Some(path) = &arguments.svg {
-        if crate::files::is_standard_stream(path) {
+        if crate::args::files::is_standard_stream(path) {
             std::io::Write::write_all(&mut std::io::stdout().lock(), svg::draw(&recording).as_bytes())?;
             return Ok(Exit::OK);
         }
         let drawn = std::fs::write(path, svg::draw(&recording));
         drawn.with_context(|| format!("could not write {}", path.display())).map_err(failed)?;
     }
-    crate::watchdog::start()?;
+    crate::output::watchdog::start()?;
     Output::new(globals).report(
         "palisade.demo/1",
         |output| render::page(&recording, width(), &|tone, word| output.paint(tone, word)),

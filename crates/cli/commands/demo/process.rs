@@ -13,7 +13,7 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::child::own_path;
+use crate::running::child::own_path;
 
 /// Interval between two checks of the state of a process.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);

@@ -12,8 +12,8 @@ use std::time::Duration;
 use self::canvas::{Picture, STYLE, Scale};
 use super::render::plural;
 use super::story::{Actor, Event, EventKind, Recording, Round, short};
+use crate::display::svg::Svg;
 use crate::output::span;
-use crate::svg::Svg;
 
 const WIDTH: u32 = 880;
 /// Horizontal position of the first and the last moment.

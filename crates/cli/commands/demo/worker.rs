@@ -31,7 +31,7 @@ use super::story::Line;
 use crate::args::Globals;
 use crate::cluster::{client_config, console};
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 
 /// Maximum time to close the session at the end.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -12,8 +12,8 @@ use palisade_client::{Context, ContextFolder};
 use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 
+use crate::args::files;
 use crate::commands::context::{overriding_variable, store};
-use crate::files;
 
 const NAME: &str = "dev";
 

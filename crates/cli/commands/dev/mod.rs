@@ -20,13 +20,13 @@ use self::context::DevContext;
 use self::kept_id::KeptId;
 use self::nodes::{LocalOptions, first_failure, start_nodes};
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 
 /// Arguments of `palisade dev`.
 #[derive(Debug, Args)]
 pub(crate) struct DevArgs {
     /// Client port of the first node; the other nodes add 10 and 20, and each node's peer port is its client port plus 1
-    #[arg(long, default_value_t = 7_170, value_parser = crate::values::count::<u16>)]
+    #[arg(long, default_value_t = 7_170, value_parser = crate::args::values::count::<u16>)]
     pub(crate) port_base: u16,
     /// IP address to listen on for clients; use 0.0.0.0 in a container
     #[arg(long, value_name = "ADDRESS", default_value_t = Ipv4Addr::LOCALHOST.into())]

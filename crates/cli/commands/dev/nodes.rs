@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use crate::commands::context::root_context;
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 
 /// The nodes share one thread, so none can fail alone. With the default timers, a busy machine would cost them their quorum.
 const TIMING: Timing = Timing {

@@ -14,10 +14,12 @@ use tokio::process::{Child, Command};
 use super::nodes::{LocalOptions, first_failure, start_nodes};
 use super::notes::{self, Notes};
 use super::ports;
-use crate::child::{Signals, own_path, stop_self};
+use crate::args::files;
+use crate::cluster::test_cluster;
 use crate::exit::Exit;
-use crate::failure::Failure;
-use crate::{files, test_cluster, variables};
+use crate::exit::failure::Failure;
+use crate::help::variables;
+use crate::running::child::{Signals, own_path, stop_self};
 
 /// Another process can take a free port before its node does.
 const ATTEMPTS: usize = 5;

@@ -8,7 +8,7 @@ use palisade_proto::v1::{GetStatusResponse, Node, Problem};
 
 use crate::args::Globals;
 use crate::commands::status::{Scope, ask_each_endpoint};
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 
 /// The others may not have tested their links to a node yet that has run for fewer seconds.
 const UPTIME_MIN_S: u64 = 3;

@@ -18,7 +18,7 @@ use crate::args::Globals;
 use crate::cluster::endpoints::connect;
 use crate::display::{columns, incident_details};
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 use crate::output::{Output, Tone};
 
 /// The cluster may lose its leader after the status, and the other findings must not wait for the next one.

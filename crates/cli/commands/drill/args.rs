@@ -7,8 +7,8 @@ use clap::Args;
 use palisade_core::ids::LockName;
 
 use crate::args::duration;
-use crate::bucket::Address;
-use crate::postgres::FenceArg;
+use crate::running::bucket::Address;
+use crate::running::postgres::FenceArg;
 
 /// `palisade drill`
 #[derive(Debug, Args)]
@@ -39,7 +39,7 @@ pub(crate) struct DrillArgs {
     #[arg(long, value_name = "TEXT")]
     pub(super) when: Option<String>,
     /// Exit code that means the command's write was rejected [default: any nonzero code]
-    #[arg(long, value_name = "CODE", value_parser = crate::values::count_in::<u8>(1..=255))]
+    #[arg(long, value_name = "CODE", value_parser = crate::args::values::count_in::<u8>(1..=255))]
     pub(super) rejected_exit_code: Option<u8>,
     /// Text that the command prints when its write is rejected
     #[arg(long, value_name = "TEXT")]

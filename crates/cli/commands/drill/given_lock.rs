@@ -17,12 +17,12 @@ use super::run::{Ended, Run, StopReason};
 use super::timeline::{FIRST_CLIENT, RunEnds, SECOND_CLIENT};
 use super::verdict::{Report, Resource, Verdict};
 use super::{Drill, own_lock};
-use crate::child::{Kind, LockEnv, Program};
 use crate::cluster::{client_config, console};
 use crate::exit::Exit;
-use crate::failure::Failure;
-use crate::job::{self, Claims, FenceError, Fences, Outcome, Unprotected};
-use crate::postgres::{HeldSlot, LateWork, Witness};
+use crate::exit::failure::Failure;
+use crate::running::child::{Kind, LockEnv, Program};
+use crate::running::job::{self, Claims, FenceError, Fences, Outcome, Unprotected};
+use crate::running::postgres::{HeldSlot, LateWork, Witness};
 
 /// Lease of the second holder. It is long, because this holder must not lose the lock.
 const SECOND_TTL: Duration = Duration::from_secs(30);

@@ -13,8 +13,8 @@ use palisade_core::ids::LockName;
 use palisade_host::{Clock, SystemClock};
 use tokio::sync::oneshot;
 
-use crate::child::LockEnv;
-use crate::failure::{Failure, exit_of_acquire};
+use crate::exit::failure::{Failure, exit_of_acquire};
+use crate::running::child::LockEnv;
 
 /// A client that holds the lock.
 struct Holder {

@@ -34,12 +34,12 @@ use self::run::{BUFFERING, Ended, Run, Script, StopCondition};
 use self::timeline::RunEnds;
 use self::verdict::{RejectionRule, Report, Verdict};
 use crate::args::Globals;
-use crate::child::{Kind, Launch, ProcessGroup, Program};
 use crate::cluster::endpoints::check_reachable;
 use crate::cluster::{client_config, console};
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 use crate::output::Output;
+use crate::running::child::{Kind, Launch, ProcessGroup, Program};
 
 /// Maximum number of characters to show of the output of `--verify`.
 const VERIFY_CHARS_MAX: usize = 400;
@@ -53,7 +53,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &DrillArgs) -> Result<Exit
         _ = terminate.recv() => return Ok(Exit::signalled(Signal::TERM.as_raw())),
         _ = interrupt.recv() => return Ok(Exit::signalled(Signal::INT.as_raw())),
     };
-    crate::watchdog::start()?;
+    crate::output::watchdog::start()?;
     Output::new(globals).report("palisade.drill/1", |output| report.to_text(output), || report.to_json())?;
     Ok(report.exit())
 }
@@ -82,7 +82,7 @@ impl Drill<'_> {
     async fn log(&self, text: &str) {
         if !self.globals.quiet {
             say!("palisade: {text}");
-            crate::stderr::flushed().await;
+            crate::output::stderr::flushed().await;
         }
     }
 

@@ -14,7 +14,7 @@ use super::verdict::{Report, Resource, Verdict};
 use super::{Drill, timeline};
 use crate::cluster::{client_config, console};
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const UNEXPLAINED: &str = "the first run failed, but no resource reported a rejection. Its client may only have noticed that the \

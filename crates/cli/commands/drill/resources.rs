@@ -5,9 +5,9 @@
 use super::Drill;
 use super::run::Ended;
 use super::verdict::Verdict;
-use crate::bucket::{BucketError, Content, Publication};
-use crate::job::{self, Outcome};
-use crate::postgres::LateWork;
+use crate::running::bucket::{BucketError, Content, Publication};
+use crate::running::job::{self, Outcome};
+use crate::running::postgres::LateWork;
 
 /// Drivers print these texts after rejections that PostgreSQL doesn't count: by a function, or because of an old snapshot.
 pub(super) const DATABASE_ERRORS: [&str; 2] = ["palisade: stale token", "could not serialize access"];

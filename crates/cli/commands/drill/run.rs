@@ -17,10 +17,10 @@ use rustix::process::{Signal, kill_process_group};
 use tokio::time::{Instant, sleep};
 
 use super::transcript::Transcript;
-use crate::child::{
+use crate::running::child::{
     self, CommandFiles, ExposedLock, Group, Hold, Launch, LockEnv, Program, Signals, cluster_variables,
 };
-use crate::job::{self, Claims, Running};
+use crate::running::job::{self, Claims, Running};
 
 /// Programs in most languages collect their output if it goes into a pipe.
 pub(super) const BUFFERING: &str =

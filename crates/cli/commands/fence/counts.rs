@@ -4,7 +4,7 @@ use serde::Serialize;
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
-use crate::postgres::{DatabaseError, Origin, Protection};
+use crate::running::postgres::{DatabaseError, Origin, Protection};
 
 pub(super) const WHERE_TO_LOOK: &str = "the server's log has a line with \"palisade: would refuse\" for each such connection, with its role, application and statement";
 

@@ -17,8 +17,8 @@ use self::remove::{UninstallArgs, UnprotectArgs};
 use self::status::StatusArgs;
 use crate::args::Globals;
 use crate::exit::Exit;
-use crate::failure::Failure;
-use crate::postgres::SCHEMA;
+use crate::exit::failure::Failure;
+use crate::running::postgres::SCHEMA;
 
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]

@@ -12,9 +12,9 @@ use crate::args::Globals;
 use crate::cluster::client;
 use crate::display::confirm::confirm;
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 use crate::output::Output;
-use crate::postgres::{DatabaseError, Functions, Rule, cluster_id, protections};
+use crate::running::postgres::{DatabaseError, Functions, Rule, cluster_id, protections};
 
 /// Returns whether one of the tables has a trigger that only reports. It needs none of our functions.
 const REPORTING_TRIGGER: &str = r#"SELECT EXISTS (SELECT FROM pg_trigger
@@ -74,7 +74,7 @@ pub(super) async fn run(globals: &Globals, arguments: &ProtectArgs) -> Result<Ex
     if !globals.quiet {
         say!("palisade: {}", shown(&risks::still_open(&target.db, &found).await?));
     }
-    crate::stderr::flushed().await;
+    crate::output::stderr::flushed().await;
     let line = |table: &String| match enforced.contains(table) {
         true => format!("{} is protected by {}\n", shown(table), describe(&rule)),
         false => format!(

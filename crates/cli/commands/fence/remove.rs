@@ -10,9 +10,9 @@ use super::target::{TableName, Target};
 use crate::args::Globals;
 use crate::display::confirm::confirm;
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 use crate::output::Output;
-use crate::postgres::{DatabaseError, Functions, protections};
+use crate::running::postgres::{DatabaseError, Functions, protections};
 
 #[derive(Debug, Args)]
 pub(crate) struct UnprotectArgs {
@@ -52,7 +52,7 @@ pub(super) async fn unprotect(globals: &Globals, arguments: &UnprotectArgs) -> R
         error.during(format_args!("unprotect {}", arguments.tables.join(", ")))
     })?;
     tables.extend(missing.into_iter().map(|name| name.qualified));
-    crate::stderr::flushed().await;
+    crate::output::stderr::flushed().await;
     let text = |_| tables.iter().map(|table| format!("{} isn't protected\n", shown(table))).collect();
     Output::new(globals).report("palisade.fence-unprotect/1", text, || json!({ "tables": tables }))?;
     Ok(Exit::OK)

@@ -5,7 +5,7 @@ use tokio_postgres::types::Type;
 
 use super::target::{FAMILY, TableName};
 use crate::exit::Exit;
-use crate::postgres::{DatabaseError, Functions};
+use crate::running::postgres::{DatabaseError, Functions};
 
 pub(super) const FSYNC_OFF: &str = "fsync-off";
 

@@ -11,9 +11,9 @@ use super::target::Target;
 use super::{risks, shown};
 use crate::args::Globals;
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 use crate::output::{Output, Tone, table};
-use crate::postgres::{DatabaseError, Functions, Origin, Protection, Rule, protections};
+use crate::running::postgres::{DatabaseError, Functions, Origin, Protection, Rule, protections};
 
 /// A database with one lock for each customer has millions of marks.
 const MARKS_MAX: i64 = 100;

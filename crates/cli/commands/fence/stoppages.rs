@@ -10,8 +10,8 @@ use tokio_postgres::types::Type;
 
 use crate::args::Globals;
 use crate::cluster::endpoints::connect;
-use crate::postgres::{DatabaseError, Functions, Origin, Protection, obstacles};
-use crate::test_cluster::share_tables;
+use crate::cluster::test_cluster::share_tables;
+use crate::running::postgres::{DatabaseError, Functions, Origin, Protection, obstacles};
 
 /// The command must also work while the cluster is down.
 const CLUSTER_WAIT_MAX: Duration = Duration::from_secs(3);

@@ -6,7 +6,7 @@ use tokio_postgres::types::Type;
 use super::shown;
 use crate::args::Globals;
 use crate::exit::Exit;
-use crate::postgres::{DatabaseError, Functions, Settings, connect};
+use crate::running::postgres::{DatabaseError, Functions, Settings, connect};
 
 /// The settings are local, because a pooler would pass others on to the application. If this process freezes while it has locked
 /// tables, the server ends its session.

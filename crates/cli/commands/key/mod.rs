@@ -12,9 +12,9 @@ use palisade_host::Host;
 use palisade_server::ClusterKey;
 
 use crate::args::Globals;
+use crate::args::files;
 use crate::exit::Exit;
-use crate::failure::Failure;
-use crate::files;
+use crate::exit::failure::Failure;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum KeyCommand {

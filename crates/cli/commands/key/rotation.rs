@@ -22,7 +22,7 @@ use crate::args::{Format, Globals};
 use crate::cluster::endpoints::check_reachable;
 use crate::commands::status::committed;
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 
 /// The nodes and clients that a step of the rotation could lock out.
 struct KeyUsers {
@@ -36,7 +36,7 @@ struct KeyUsers {
 }
 
 pub(super) async fn status(globals: &Globals, file: &Path) -> Result<Exit, Failure> {
-    let key = crate::files::read_key(file)?;
+    let key = crate::args::files::read_key(file)?;
     let users = KeyUsers::fetch(globals, &key).await?;
     let obstacles = [users.obstacles(&key), users.locked_out(&key)].concat();
     print(globals, file, &key, &obstacles)?;

@@ -13,9 +13,9 @@ use palisade_server::{
     WatchLimits,
 };
 
-use crate::files;
-use crate::json_log::{self, LogFormat};
-use crate::values::{Count, CountParser, boolean, bytes, count, duration, trimmed, without_names};
+use crate::args::files;
+use crate::args::values::{Count, CountParser, boolean, bytes, count, duration, trimmed, without_names};
+use crate::output::json_log::{self, LogFormat};
 
 /// Arguments of `palisade serve`.
 #[derive(Debug, Args)]
@@ -52,7 +52,7 @@ pub(crate) struct ServeArgs {
     pub(crate) replace_after: Duration,
     /// Start a new cluster's fencing tokens above this value; needed only if an earlier cluster's clock was ahead [default: the
     /// Unix time in microseconds]
-    #[arg(long, env = "PALISADE_TOKENS_ABOVE", value_name = "TOKEN", value_parser = crate::values::count_in::<u64>(0..=TOKEN_BASE_MAX - 1), hide_short_help = true)]
+    #[arg(long, env = "PALISADE_TOKENS_ABOVE", value_name = "TOKEN", value_parser = crate::args::values::count_in::<u64>(0..=TOKEN_BASE_MAX - 1), hide_short_help = true)]
     pub(crate) tokens_above: Option<u64>,
     /// Additional address for metrics and health checks
     #[arg(long, env = "PALISADE_METRICS_LISTEN", value_parser = trimmed, hide_short_help = true)]
@@ -142,7 +142,7 @@ pub(crate) struct ServeArgs {
 #[command(next_help_heading = "Limits")]
 pub(crate) struct LimitArgs {
     /// Number of extra threads that serve client connections, from 0 to 128 [default: the available cores minus 2, at most 4]
-    #[arg(long, env = "PALISADE_IO_THREADS", value_name = "COUNT", value_parser = crate::values::count_in::<u32>(0..=128), hide_short_help = true)]
+    #[arg(long, env = "PALISADE_IO_THREADS", value_name = "COUNT", value_parser = crate::args::values::count_in::<u32>(0..=128), hide_short_help = true)]
     io_threads: Option<u32>,
     /// Maximum number of client connections; reduced if the open file limit is too low
     #[arg(long, env = "PALISADE_CONNECTIONS_MAX", default_value_t = ApiLimits::default().connections_max, value_parser = count::<usize>, hide_short_help = true)]

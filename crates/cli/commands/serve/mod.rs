@@ -8,9 +8,9 @@ use palisade_server::{Node, keep_running};
 use tokio::signal::unix::{SignalKind, signal};
 
 pub(crate) use self::args::ServeArgs;
+use crate::args::files;
 use crate::exit::Exit;
-use crate::failure::Failure;
-use crate::files;
+use crate::exit::failure::Failure;
 
 /// Disables core dumps and raises the limit of open files. Call this before the node reads the cluster key.
 pub(crate) fn prepare_process() {

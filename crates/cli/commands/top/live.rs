@@ -12,7 +12,7 @@ use super::{Snapshot, Source, TopArgs, page};
 use crate::args::Globals;
 use crate::display::terminal::{self, FullScreen, Key};
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 use crate::output::{Output, Tone};
 
 /// Signals that end `palisade top`. It catches them, because it must restore the terminal before it exits.
@@ -62,7 +62,7 @@ pub(super) async fn run(
         .collect::<Result<Vec<_>, _>>()?;
     let mut suspended = signal(SignalKind::from_raw(SignalNumber::TSTP.as_raw()))?;
     let mut resized = signal(SignalKind::window_change())?;
-    crate::watchdog::start()?;
+    crate::output::watchdog::start()?;
     let mut screen = FullScreen::enter()?;
     let mut keys = terminal::keys()?;
     let mut view = View::new(Output::new(globals), arguments.limit);

@@ -21,7 +21,7 @@ use crate::cluster::endpoints::connect;
 use crate::display::incident_details;
 use crate::display::repeat::{RepeatArgs, repeat};
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::exit::failure::Failure;
 
 /// Maximum number of rejection reports to request. Each is about one stale holder. By default, the cluster remembers at most this
 /// many.
@@ -46,7 +46,7 @@ pub(crate) struct TopArgs {
     #[arg(long)]
     pub(crate) once: bool,
     /// Maximum number of locks to show at a time
-    #[arg(long, default_value_t = 30, value_parser = crate::values::count::<usize>)]
+    #[arg(long, default_value_t = 30, value_parser = crate::args::values::count::<usize>)]
     pub(crate) limit: usize,
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::super::story::Recording;
 use super::{BAR_HALF_HEIGHT, BOX_HALF_WIDTH, LEFT, RIGHT};
-use crate::svg::{Style, Svg};
+use crate::display::svg::{Style, Svg};
 
 /// The CSS for light and dark mode.
 ///

@@ -1,26 +1,22 @@
 //! Sends HTTP requests to a store, and to the services that issue its keys.
-//!
-//! The transport of `object_store`, reqwest, would make the build much longer, and wouldn't find all names in a static program.
 
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{io, iter};
 
 use bytes::Bytes;
-use http::header::{HOST, PROXY_AUTHORIZATION};
 use http::uri::Scheme;
-use http::{Request, Response, StatusCode, Uri};
+use http::{Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Limited};
-use hyper::body::Incoming;
 use hyper_util::client::proxy::matcher::Intercept;
-use hyper_util::rt::TokioIo;
-use object_store::client::{HttpRequest, HttpRequestBody};
-use palisade_host::{BoxedIo, Net, TcpNet, host_of};
+use object_store::client::{HttpClient, HttpRequest};
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+use reqwest::{Client, Proxy, redirect};
 use rustls::CertificateError;
+use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName};
 use tokio::time::{sleep, timeout};
-use tokio_rustls::TlsConnector;
 
 use super::error::{Refusal, Suspect};
 use super::profile::Setting;
@@ -115,8 +111,12 @@ impl Transport {
     async fn exchange_in_time(&self, request: &HttpRequest) -> Result<Response<Bytes>, BucketError> {
         let server = host_and_port(request.uri());
         let proxy = if self.uses_proxy { proxy::for_url(request.uri(), &server)? } else { None };
+        let server = match &proxy {
+            Some(proxy) => format!("{server} through the proxy {}", host_and_port(proxy.uri())),
+            None => server,
+        };
         match timeout(REQUEST_TIMEOUT, self.exchange(request.clone(), proxy)).await {
-            Ok(result) => result.map_err(|error| self.describe(&*error).during(&server)),
+            Ok(result) => result.map_err(|error| self.describe(root_cause(&*error)).during(&server)),
             Err(_) => Err(BucketError::temporary(format!(
                 "{server} didn't respond within {}",
                 span(REQUEST_TIMEOUT)
@@ -125,8 +125,7 @@ impl Transport {
     }
 
     fn describe(&self, error: &(dyn Error + 'static)) -> BucketError {
-        let inner = error.downcast_ref::<std::io::Error>().and_then(|error| error.get_ref());
-        match inner.and_then(|inner| inner.downcast_ref()) {
+        match error.downcast_ref() {
             Some(rustls::Error::InvalidCertificate(flaw)) => {
                 let setting = self.bundle_origin.as_deref().unwrap_or("AWS_CA_BUNDLE");
                 let error = if is_own_authority(flaw) {
@@ -149,69 +148,49 @@ impl Transport {
     /// Uses a new connection. A run sends few requests, and its job may take hours between them.
     async fn exchange(
         &self,
-        mut request: HttpRequest,
+        request: HttpRequest,
         proxy: Option<Intercept>,
     ) -> Result<Response<Bytes>, AnyError> {
-        let uri = request.uri().clone();
-        let connecting = timeout(self.connect_timeout, self.open(&uri, proxy.as_ref()));
-        let stream = connecting
-            .await
-            .map_err(|_| format!("no connection within {}", span(self.connect_timeout)))??;
-        request.headers_mut().insert(HOST, uri.authority().map_or("", |host| host.as_str()).parse()?);
-        match proxy.filter(|_| !is_secure(&uri)) {
-            Some(proxy) => authorize(&mut request, &proxy),
-            None => {
-                *request.uri_mut() =
-                    uri.path_and_query().map_or("/".to_owned(), ToString::to_string).parse()?
-            }
-        }
-        let (head, body) = send_on(stream, request).await?.into_parts();
+        let (head, body) = HttpClient::new(self.client(proxy)?).execute(request).await?.into_parts();
         let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await?;
         Ok(Response::from_parts(head, body.to_bytes()))
     }
 
-    async fn open(&self, uri: &Uri, proxy: Option<&Intercept>) -> Result<BoxedIo, AnyError> {
-        let Some(proxy) = proxy else {
-            return self.secure(TcpNet.connect(&host_and_port(uri)).await?, uri).await;
-        };
-        let through = async {
-            let stream = self.secure(TcpNet.connect(&host_and_port(proxy.uri())).await?, proxy.uri()).await?;
-            if is_secure(uri) { tunnel(stream, uri, proxy).await } else { Ok(stream) }
-        };
-        let stream =
-            through.await.map_err(|error| format!("the proxy {}: {error}", host_and_port(proxy.uri())))?;
-        self.secure(stream, uri).await
-    }
-
-    async fn secure(&self, stream: BoxedIo, uri: &Uri) -> Result<BoxedIo, AnyError> {
-        if !is_secure(uri) {
-            return Ok(stream);
-        }
-        let name = ServerName::try_from(host_of(&host_and_port(uri)).to_owned())?;
-        Ok(Box::new(TlsConnector::from(self.tls.clone()).connect(name, stream).await?))
+    /// Builds the client of `object_store` directly, because `ClientOptions` can't accept a self-signed certificate.
+    fn client(&self, proxy: Option<Intercept>) -> reqwest::Result<Client> {
+        let builder = Client::builder()
+            .tls_backend_preconfigured(rustls::ClientConfig::clone(&self.tls))
+            .dns_resolver(Names)
+            .connect_timeout(self.connect_timeout)
+            .redirect(redirect::Policy::none());
+        let Some(intercept) = proxy else { return builder.no_proxy().build() };
+        let proxy = Proxy::all(intercept.uri().to_string())?;
+        builder
+            .proxy(intercept.basic_auth().cloned().into_iter().fold(proxy, Proxy::custom_http_auth))
+            .build()
     }
 }
 
-async fn tunnel(stream: BoxedIo, uri: &Uri, proxy: &Intercept) -> Result<BoxedIo, AnyError> {
-    let server = host_and_port(uri);
-    let mut request = Request::connect(&server).header(HOST, &server).body(HttpRequestBody::empty())?;
-    authorize(&mut request, proxy);
-    let response = send_on(stream, request).await?;
-    if !response.status().is_success() {
-        return Err(format!("it responded with {}", response.status()).into());
+/// Also finds the hosts that a static program can't look up itself.
+struct Names;
+
+impl Resolve for Names {
+    fn resolve(&self, name: Name) -> Resolving {
+        Box::pin(async move {
+            let addresses = palisade_host::names::resolve(&format!("{}:0", name.as_str())).await?;
+            Ok(Box::new(addresses.into_iter()) as Addrs)
+        })
     }
-    Ok(Box::new(TokioIo::new(hyper::upgrade::on(response).await?)))
 }
 
-fn authorize(request: &mut HttpRequest, proxy: &Intercept) {
-    request.headers_mut().extend(proxy.basic_auth().map(|value| (PROXY_AUTHORIZATION, value.clone())));
-}
-
-async fn send_on(stream: BoxedIo, request: HttpRequest) -> hyper::Result<Response<Incoming>> {
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    // The task ends when the response has been read or dropped.
-    tokio::spawn(connection.with_upgrades());
-    sender.send_request(request).await
+/// Returns the last cause, since the others only say that a request has failed.
+fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
+    let causes = iter::successors(Some(error), |&error| match error.downcast_ref::<io::Error>() {
+        // Its `source` would skip the error that it wraps.
+        Some(wrapper) => wrapper.get_ref().map(|inner| inner as _),
+        None => error.source(),
+    });
+    causes.last().unwrap_or(error)
 }
 
 fn read_certificates(file: &Setting) -> Result<Vec<CertificateDer<'static>>, BucketError> {
@@ -225,11 +204,7 @@ fn is_own_authority(flaw: &CertificateError) -> bool {
     matches!(other.0.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity))
 }
 
-fn is_secure(uri: &Uri) -> bool {
-    uri.scheme() == Some(&Scheme::HTTPS)
-}
-
 fn host_and_port(uri: &Uri) -> String {
-    let port = uri.port_u16().unwrap_or(if is_secure(uri) { 443 } else { 80 });
+    let port = uri.port_u16().unwrap_or(if uri.scheme() == Some(&Scheme::HTTPS) { 443 } else { 80 });
     format!("{}:{port}", uri.host().unwrap_or_default())
 }

@@ -80,7 +80,7 @@ impl Connection {
         keys: &Keys,
     ) -> Result<Response<Bytes>, BucketError> {
         let mut request = request.clone().map(Into::into);
-        keys.sign(&mut request, "s3", &self.region)?;
+        keys.sign(&mut request, &self.region)?;
         self.transport.attempt(&request).await
     }
 

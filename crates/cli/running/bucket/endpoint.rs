@@ -1,4 +1,4 @@
-//! Finds the URLs of a bucket and of STS, the service that issues temporary keys.
+//! Finds the URL of a bucket, and the settings for the host of STS, the service that issues temporary keys.
 
 use url::{Host, Url};
 
@@ -22,8 +22,8 @@ const SPECIAL_ENDS: [&str; 4] = ["--x-s3", "--xa-s3", "--op-s3", ".mrap"];
 pub(super) struct Endpoint {
     /// The URL that the user has set, without a slash at its end. `None` for AWS itself.
     pub(super) custom: Option<Setting>,
-    has_fips: bool,
-    has_dual_stack: bool,
+    pub(super) has_fips: bool,
+    pub(super) has_dual_stack: bool,
     is_accelerated: bool,
     /// The host has no region in its name.
     is_global: bool,
@@ -65,9 +65,7 @@ impl Endpoint {
     }
 
     pub(super) fn of_sts(profile: &Profile) -> Result<Self, BucketError> {
-        let is_global =
-            profile.find_either("sts_regional_endpoints").is_some_and(|setting| setting.is("legacy"));
-        Ok(Self { is_global, ..Self::of("sts", profile, None)? })
+        Self::of("sts", profile, None)
     }
 
     fn of(service: &str, profile: &Profile, further: Option<Setting>) -> Result<Self, BucketError> {
@@ -116,25 +114,6 @@ impl Endpoint {
             base.replacen("://", &format!("://{bucket}."), 1)
         } else {
             format!("{base}/{bucket}")
-        }
-    }
-
-    /// Returns the URL of STS, and the region for its signature.
-    pub(super) fn url_of_sts<'a>(&self, region: &'a str) -> (String, &'a str) {
-        let domain = match domain(region) {
-            "amazonaws.com" if self.has_dual_stack => "api.aws",
-            "amazonaws.com.cn" if self.has_dual_stack => "api.amazonwebservices.com.cn",
-            domain => domain,
-        };
-        // The usual hosts of GovCloud use FIPS already.
-        let is_government = region.starts_with("us-gov-");
-        let fips = if is_government && !self.has_dual_stack { "" } else { self.fips() };
-        match &self.custom {
-            Some(custom) => (format!("{}/", custom.value), region),
-            None if self.is_plain_global() && domain == "amazonaws.com" && !is_government => {
-                ("https://sts.amazonaws.com/".to_owned(), "us-east-1")
-            }
-            None => (format!("https://sts{fips}.{region}.{domain}/"), region),
         }
     }
 
@@ -210,19 +189,5 @@ mod tests {
         }
         assert!(with("").ensure_supported("lake--use1-az4--x-s3").is_err());
         assert!(with("accelerate fips").ensure_supported("lake").is_err());
-    }
-
-    #[test]
-    fn sts_has_the_hosts_of_aws() {
-        for (options, region, expected) in [
-            ("", "eu-west-1", "sts.eu-west-1.amazonaws.com"),
-            ("legacy", "eu-west-1", "sts.amazonaws.com"),
-            ("legacy", "cn-north-1", "sts.cn-north-1.amazonaws.com.cn"),
-            ("fips", "us-east-2", "sts-fips.us-east-2.amazonaws.com"),
-            ("fips", "us-gov-west-1", "sts.us-gov-west-1.amazonaws.com"),
-            ("dual", "eu-west-1", "sts.eu-west-1.api.aws"),
-        ] {
-            assert_eq!(with(options).url_of_sts(region).0, format!("https://{expected}/"));
-        }
     }
 }

@@ -3,11 +3,11 @@
 //! The choice is made once. If that source fails later, the request fails, because the next source would be another identity.
 
 use super::BucketError;
+use super::instance::Instance;
 use super::keys::{KeyFile, Keys};
-use super::metadata::{Container, Instance};
 use super::process::Process;
 use super::profile::{Part, Profile, Setting, expanded, variable};
-use super::sts::{Proof, Role};
+use super::services::{Proof, Role, container_keys};
 use super::transport::Transport;
 
 /// Maximum length of a chain of roles. A circle of profiles reaches it.
@@ -19,7 +19,8 @@ pub(super) enum Source {
     File(KeyFile),
     Process(Process),
     Role(Box<Role>),
-    Container(Container),
+    /// Has the variable with the URL of the container's keys.
+    Container(Setting),
     Instance(Instance),
 }
 
@@ -34,8 +35,7 @@ impl Source {
         if let Some(file) = boto_file()? {
             return Ok(Self::File(file));
         }
-        Container::find()?
-            .map_or_else(|| Instance::find(profile).map(Self::Instance), |found| Ok(Self::Container(found)))
+        container().map_or_else(|| Instance::find(profile).map(Self::Instance), Ok)
     }
 
     pub(super) async fn fetch(&self, transport: &Transport) -> Result<Keys, BucketError> {
@@ -44,7 +44,7 @@ impl Source {
             Self::File(file) => file.read(),
             Self::Process(process) => process.run().await,
             Self::Role(role) => Box::pin(role.assume(transport)).await,
-            Self::Container(container) => container.fetch(transport).await,
+            Self::Container(_) => container_keys(transport).await,
             Self::Instance(instance) => instance.fetch(transport).await,
         }
     }
@@ -56,7 +56,7 @@ impl Source {
             Self::File(file) => file.own.place(),
             Self::Process(process) => process.origin.clone(),
             Self::Role(role) => role.arn.origin.clone(),
-            Self::Container(container) => container.url.origin.clone(),
+            Self::Container(url) => url.origin.clone(),
             Self::Instance(_) => "the metadata service of the instance".to_owned(),
         }
     }
@@ -115,9 +115,10 @@ impl Chain<'_> {
             (None, Some(kind)) => self.credential_source(&kind)?,
             _ => return Err(arn.refuse("needs either source_profile or credential_source")),
         };
-        let options = [("ExternalId", "external_id"), ("DurationSeconds", "duration_seconds")];
-        let options = options.into_iter().filter_map(|(name, key)| Some((name, profile.get(key)?.value)));
-        let proof = Proof::Keys { source, options: options.collect() };
+        let seconds = |text: Setting| text.value.parse().map_err(|_| text.refuse("must be a whole number"));
+        let seconds = profile.get("duration_seconds").map(seconds).transpose()?;
+        let proof =
+            Proof::Keys { source, external_id: profile.get("external_id").map(|id| id.value), seconds };
         self.assumed(arn, profile.get("role_session_name"), proof)
     }
 
@@ -125,7 +126,7 @@ impl Chain<'_> {
         let source = if kind.is("Environment") {
             variable("AWS_ACCESS_KEY_ID").map(|_| Source::Variables)
         } else if kind.is("EcsContainer") {
-            Container::find()?.map(Source::Container)
+            container()
         } else if kind.is("Ec2InstanceMetadata") {
             Some(Source::Instance(Instance::find(self.selected)?))
         } else {
@@ -144,6 +145,11 @@ impl Chain<'_> {
     fn assumed(self, arn: Setting, session: Option<Setting>, proof: Proof) -> Result<Source, BucketError> {
         Ok(Source::Role(Box::new(Role::new(self.selected, self.region, arn, session, proof)?)))
     }
+}
+
+fn container() -> Option<Source> {
+    let relative = variable("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI");
+    relative.or_else(|| variable("AWS_CONTAINER_CREDENTIALS_FULL_URI")).map(Source::Container)
 }
 
 /// Looks at the files of the AWS CLI's predecessors, which it still reads.

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use aws_sdk_sts::config::Credentials;
 use object_store::aws::{AwsAuthorizer, AwsCredential};
 use object_store::client::HttpRequest;
 use serde::Deserialize;
@@ -21,11 +22,11 @@ pub(super) struct Keys {
 /// The keys in the response of a service or a process.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Issued {
+struct Issued {
     access_key_id: String,
     secret_access_key: String,
     session_token: Option<String>,
-    /// The metadata services have this name for the session token.
+    /// The metadata service has this name for the session token.
     token: Option<String>,
     expiration: Option<String>,
 }
@@ -60,17 +61,27 @@ impl Keys {
     /// The error doesn't repeat the text, which has secrets.
     pub(super) fn of_json(text: &[u8]) -> Result<Self, BucketError> {
         let foreign = |_| BucketError::usage("the result isn't JSON with AccessKeyId and SecretAccessKey");
-        Self::of_issued(serde_json::from_slice(text).map_err(foreign)?)
+        let issued: Issued = serde_json::from_slice(text).map_err(foreign)?;
+        let end = issued.expiration.and_then(|text| text.parse::<jiff::Timestamp>().ok());
+        let token = issued.session_token.or(issued.token);
+        Self::expiring(issued.access_key_id, issued.secret_access_key, token, end.map(Into::into))
     }
 
-    pub(super) fn of_issued(issued: Issued) -> Result<Self, BucketError> {
+    pub(super) fn expiring(
+        key_id: String,
+        secret_key: String,
+        token: Option<String>,
+        end: Option<SystemTime>,
+    ) -> Result<Self, BucketError> {
         let now = SystemTime::now();
-        let end = issued.expiration.and_then(|text| text.parse::<jiff::Timestamp>().ok());
-        let left =
-            end.map_or(2 * RENEW_BEFORE, |end| SystemTime::from(end).duration_since(now).unwrap_or_default());
-        let token = issued.session_token.or(issued.token).filter(|token| !token.is_empty());
-        let keys = Self::new(issued.access_key_id, issued.secret_access_key, token)?;
+        let left = end.map_or(2 * RENEW_BEFORE, |end| end.duration_since(now).unwrap_or_default());
+        let keys = Self::new(key_id, secret_key, token.filter(|token| !token.is_empty()))?;
         Ok(Self { kept_until: Some(now + (left - RENEW_BEFORE.min(left / 2))), ..keys })
+    }
+
+    pub(super) fn for_sdk(self) -> Credentials {
+        let AwsCredential { key_id, secret_key, token } = self.credential;
+        Credentials::new(key_id, secret_key, token, None, "palisade")
     }
 
     pub(super) fn is_fresh(&self) -> bool {
@@ -81,13 +92,8 @@ impl Keys {
         self.credential == other.credential
     }
 
-    pub(super) fn sign(
-        &self,
-        request: &mut HttpRequest,
-        service: &str,
-        region: &str,
-    ) -> Result<(), BucketError> {
-        AwsAuthorizer::new(&self.credential, service, region)
+    pub(super) fn sign(&self, request: &mut HttpRequest, region: &str) -> Result<(), BucketError> {
+        AwsAuthorizer::new(&self.credential, "s3", region)
             .try_authorize(request, None)
             .map_err(BucketError::usage)
     }

@@ -33,7 +33,7 @@ const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 type AnyError = Box<dyn Error + Send + Sync>;
 
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub(super) struct Transport {
     tls: Arc<rustls::ClientConfig>,
     /// The setting that names the trusted authorities. `None` for those of the system.

@@ -1,69 +1,26 @@
-//! Gets the keys of a container or of an instance from its metadata service.
+//! Gets the keys of an instance from its metadata service.
+//!
+//! The AWS SDK can't ask without a token, as the AWS CLI does in a container on the instance.
 
 use std::time::Duration;
 
 use http::{Method, Request};
 use object_store::client::{HttpRequest, HttpRequestBody};
 use tokio::time::timeout;
-use url::{Host, Url};
 
 use super::BucketError;
 use super::endpoint::checked;
 use super::keys::Keys;
-use super::profile::{Profile, Setting, variable};
+use super::profile::{Profile, variable};
 use super::transport::Transport;
 use crate::exit::Exit;
 
 const NO_CREDENTIALS: &str =
     "found no AWS credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE";
-/// The hosts besides loopback to which a container may send its token without TLS.
-const CONTAINER_HOSTS: [&str; 4] = ["169.254.170.2", "169.254.170.23", "[fd00:ec2::23]", "localhost"];
 /// Most machines have no metadata service, and shouldn't wait for it.
 const INSTANCE_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The response with the token travels only one hop by default, so it never reaches a container on the instance.
 const TOKEN_TIMEOUT: Duration = Duration::from_secs(3);
-
-pub(super) struct Container {
-    pub(super) url: Setting,
-}
-
-impl Container {
-    pub(super) fn find() -> Result<Option<Self>, BucketError> {
-        let relative = variable("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI");
-        let relative = relative
-            .map(|path| Setting { value: format!("http://{}{}", CONTAINER_HOSTS[0], path.value), ..path });
-        let Some(url) = relative.or_else(|| variable("AWS_CONTAINER_CREDENTIALS_FULL_URI")) else {
-            return Ok(None);
-        };
-        let parsed = Url::parse(&url.value).map_err(|_| url.refuse("isn't a URL"))?;
-        if !is_private(&parsed) {
-            return Err(url.refuse("must use https, a loopback address, or the address of ECS or EKS"));
-        }
-        Ok(Some(Self { url }))
-    }
-
-    pub(super) async fn fetch(&self, transport: &Transport) -> Result<Keys, BucketError> {
-        let token = match variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE") {
-            Some(file) => Some(read_token(&file)?),
-            None => variable("AWS_CONTAINER_AUTHORIZATION_TOKEN").map(|token| token.value),
-        };
-        let request =
-            request(Method::GET, &self.url.value, token.as_deref().map(|token| ("authorization", token)))?;
-        // A proxy would see the token and the keys.
-        Keys::of_json(&transport.without_proxy().fetch(&request).await?)
-    }
-}
-
-fn is_private(url: &Url) -> bool {
-    let is_loopback = match url.host() {
-        Some(Host::Ipv4(address)) => address.is_loopback(),
-        Some(Host::Ipv6(address)) => address.is_loopback(),
-        Some(Host::Domain(_)) | None => false,
-    };
-    is_loopback
-        || url.scheme() == "https"
-        || url.host_str().is_some_and(|host| CONTAINER_HOSTS.contains(&host))
-}
 
 pub(super) struct Instance {
     url: String,
@@ -112,13 +69,4 @@ fn request(method: Method, url: &str, header: Option<(&str, &str)>) -> Result<Ht
     let request = Request::builder().method(method).uri(url);
     let request = header.into_iter().fold(request, |request, (name, value)| request.header(name, value));
     request.body(HttpRequestBody::empty()).map_err(BucketError::usage)
-}
-
-/// Reads a token anew each time, because Kubernetes replaces it.
-pub(super) fn read_token(file: &Setting) -> Result<String, BucketError> {
-    let text = palisade_host::input::read_text(&file.path());
-    let text = text.map_err(|error| {
-        file.refuse(format_args!("names {}, which could not be read: {error}", file.value))
-    })?;
-    Ok(text.trim().to_owned())
 }

@@ -57,6 +57,8 @@ SETUPS = {
     ),
     "credentials before a process": ("", "[default]\ncredential_process = keys process", f"[default]\n{keys('file')}", " file "),
     "process before config": ("", f"[default]\n{keys('config')}credential_process = 'keys' process", "", " process session "),
+    "key in two files": ("", "[default]\naws_secret_access_key = secret", "[default]\naws_access_key_id = a", None),
+    "indented secret": ("", "", "[default]\naws_access_key_id = a\n  aws_secret_access_key = secret", None),
     "failing process": (CONTAINER, "[default]\ncredential_process = false", "", None),
     "file of boto": ("BOTO_CONFIG=.aws/credentials", "", f"[Credentials]\n{keys('boto')}", " boto "),
     "pod": (POD, "", f"[default]\n{keys('file')}", " store.pod.proof session "),
@@ -125,22 +127,20 @@ def test_request_is_that_of_the_aws_cli(tmp_path, name):
         assert requests_of(cloud, variables, PROGRAM, "bucket", "current", "s3://lake/export") == theirs
 
 
-# The release 0.2.0 has accepted these, although the AWS CLI ignores or refuses them.
-RELEASED = {
+# docs/reference/s3.md promises these, although a version of the AWS CLI ignores them.
+DIFFERENCES = {
     "AWS_ENDPOINT": (f"{NO_URL} AWS_ENDPOINT=@other", "[default]\nendpoint_url = @store", "", "other "),
     "AWS_ENDPOINT comes last": (f"{KEYS} AWS_ENDPOINT=@other", "", "", "store "),
     "AWS_REGION": (f"{KEYS} AWS_REGION=eu-west-3", "", "", " eu-west-3"),
     "AWS_PROFILE": ("AWS_PROFILE=a AWS_DEFAULT_PROFILE=b", "", f"[a]\n{keys('a')}[b]\n{keys('b')}", " a "),
-    "key in two files": ("", "[default]\naws_secret_access_key = secret", "[default]\naws_access_key_id = a", " a "),
-    "indented settings": ("", "", "[default]\naws_access_key_id = a\n  aws_secret_access_key = secret", " a "),
     "ALL_PROXY": (f"{KEYS} ALL_PROXY=@proxy", "", "", "proxy "),
     "range of exceptions": (f"{KEYS} HTTP_PROXY=@proxy NO_PROXY=127.0.0.0/8", "", "", "store "),
 }
 
 
-@pytest.mark.parametrize("name", RELEASED)
-def test_setting_of_the_release_keeps_working(tmp_path, name):
-    variables, config, credentials, expected = RELEASED[name]
+@pytest.mark.parametrize("name", DIFFERENCES)
+def test_documented_difference_from_the_aws_cli(tmp_path, name):
+    variables, config, credentials, expected = DIFFERENCES[name]
     with Cloud(tmp_path) as cloud:
         cloud.write({".aws/config": config, ".aws/credentials": credentials})
         (request,) = requests_of(cloud, variables, PROGRAM, "bucket", "current", "s3://lake/export")

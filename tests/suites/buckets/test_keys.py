@@ -122,6 +122,13 @@ def test_error_names_where_the_value_came_from(lake, config, variables, cause):
         assert cause in lake.refused(**cloud.variables(variables))
 
 
+def test_container_token_goes_only_to_a_trusted_address(lake):
+    """0.0.0.0 leads to the stand-in, but isn't a loopback address."""
+    variables = "AWS_CONTAINER_CREDENTIALS_FULL_URI=http://0.0.0.0:#container/keys AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE=token"
+    with Cloud(lake.folder) as cloud:
+        assert "could not get keys from AWS_CONTAINER_CREDENTIALS_FULL_URI" in lake.refused(**cloud.variables(variables), **NO_KEYS)
+
+
 def test_policy_that_demands_encryption_leads_to_the_variable(lake):
     def demand(request):
         asked = [request.headers[f"x-amz-server-side-encryption{end}"] for end in ("", "-aws-kms-key-id")]

@@ -4,7 +4,7 @@
 
 use super::BucketError;
 use super::instance::Instance;
-use super::keys::{KeyFile, Keys};
+use super::keys::Keys;
 use super::process::Process;
 use super::profile::{Part, Profile, Setting, expanded, variable};
 use super::services::{Proof, Role, container_keys};
@@ -16,7 +16,7 @@ const KEY_ID: &str = "aws_access_key_id";
 
 pub(super) enum Source {
     Variables,
-    File(KeyFile),
+    File(Part),
     Process(Process),
     Role(Box<Role>),
     /// Has the variable with the URL of the container's keys.
@@ -41,7 +41,7 @@ impl Source {
     pub(super) async fn fetch(&self, transport: &Transport) -> Result<Keys, BucketError> {
         match self {
             Self::Variables => Keys::of_variables(),
-            Self::File(file) => file.read(),
+            Self::File(part) => Keys::of_file(part),
             Self::Process(process) => process.run().await,
             Self::Role(role) => Box::pin(role.assume(transport)).await,
             Self::Container(_) => container_keys(transport).await,
@@ -53,7 +53,7 @@ impl Source {
     pub(super) fn origin(&self) -> String {
         match self {
             Self::Variables => "AWS_ACCESS_KEY_ID".to_owned(),
-            Self::File(file) => file.own.place(),
+            Self::File(part) => part.place(),
             Self::Process(process) => process.origin.clone(),
             Self::Role(role) => role.arn.origin.clone(),
             Self::Container(url) => url.origin.clone(),
@@ -87,7 +87,7 @@ impl Chain<'_> {
         }
         let exported = |key: &str| Some(Source::Process(Process::export(&profile.name, profile.get(key)?)));
         let has_keys = |part: &&Part| part.get(KEY_ID).is_some();
-        let in_file = |part: &Part| Source::File(KeyFile::new(part, profile.parts()));
+        let in_file = |part: &Part| Source::File(part.clone());
         let early = exported("sso_role_name")
             .or_else(|| profile.credentials.iter().find(has_keys).map(in_file))
             .or_else(|| exported("login_session"));
@@ -153,14 +153,14 @@ fn container() -> Option<Source> {
 }
 
 /// Looks at the files of the AWS CLI's predecessors, which it still reads.
-fn boto_file() -> Result<Option<KeyFile>, BucketError> {
+fn boto_file() -> Result<Option<Part>, BucketError> {
     if let Some(file) = variable("AWS_CREDENTIAL_FILE") {
         return Err(file.refuse("isn't supported; move its keys to ~/.aws/credentials"));
     }
     let usual = || vec!["/etc/boto.cfg".into(), expanded("~/.boto")];
     for path in variable("BOTO_CONFIG").map_or_else(usual, |path| vec![path.path()]) {
         if let Some(part) = Part::read(&path, "Credentials")?.filter(|part| part.get(KEY_ID).is_some()) {
-            return Ok(Some(KeyFile::new(&part, std::iter::empty())));
+            return Ok(Some(part));
         }
     }
     Ok(None)

@@ -30,22 +30,17 @@ fn own_settings(text: &str, wanted: &str) -> Option<Section> {
             (Some(parent), Some((key, value))) if settings[&parent].is_empty() => {
                 settings.insert(format!("{parent}.{key}"), value);
             }
-            (Some(parent), _) if continues(&parent) => {
+            (Some(parent), _) => {
                 settings.entry(parent).or_default().push_str(&format!("\n{}", line.trim()));
             }
-            (_, Some((key, value))) => {
+            (None, Some((key, value))) => {
                 outer = Some((key.clone(), indentation));
                 settings.insert(key, value);
             }
-            (_, None) => {}
+            (None, None) => {}
         }
     }
     Some(settings)
-}
-
-/// Only a command has a use for several lines. After any other setting, an indented line is a setting of its own.
-fn continues(key: &str) -> bool {
-    key == "credential_process"
 }
 
 fn assignment(line: &str) -> Option<(String, String)> {

@@ -47,6 +47,15 @@ impl Keys {
         Self::of_settings(|key| variable(&key.to_uppercase()), no_secret)
     }
 
+    /// Reads the section of a file anew, because an agent may replace its keys at any time.
+    pub(super) fn of_file(part: &Part) -> Result<Self, BucketError> {
+        let part = part.read_again()?;
+        Self::of_settings(
+            |key| part.as_ref()?.get(key),
+            "it needs both aws_access_key_id and aws_secret_access_key",
+        )
+    }
+
     fn of_settings(get: impl Fn(&str) -> Option<Setting>, if_missing: &str) -> Result<Self, BucketError> {
         let required =
             |key| get(key).map(|setting| setting.value).ok_or_else(|| BucketError::usage(if_missing));
@@ -96,27 +105,5 @@ impl Keys {
         AwsAuthorizer::new(&self.credential, "s3", region)
             .try_authorize(request, None)
             .map_err(BucketError::usage)
-    }
-}
-
-/// The section of a file that has an access key. An agent may replace that key at any time.
-pub(super) struct KeyFile {
-    pub(super) own: Part,
-    /// The other sections of its profile. They count if the secret is there.
-    others: Vec<Part>,
-}
-
-impl KeyFile {
-    pub(super) fn new<'a>(own: &Part, all: impl Iterator<Item = &'a Part>) -> Self {
-        let is_whole = own.get("aws_secret_access_key").is_some();
-        Self { own: own.clone(), others: all.filter(|_| !is_whole).cloned().collect() }
-    }
-
-    pub(super) fn read(&self) -> Result<Keys, BucketError> {
-        let parts =
-            [&self.own].into_iter().chain(&self.others).filter_map(|part| part.read_again().transpose());
-        let parts: Vec<Part> = parts.collect::<Result<_, _>>()?;
-        let get = |key: &str| parts.iter().find_map(|part| part.get(key));
-        Keys::of_settings(get, "it needs both aws_access_key_id and aws_secret_access_key")
     }
 }

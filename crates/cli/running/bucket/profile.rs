@@ -96,7 +96,7 @@ impl Profile {
         Ok(profile)
     }
 
-    pub(super) fn parts(&self) -> impl Iterator<Item = &Part> {
+    fn parts(&self) -> impl Iterator<Item = &Part> {
         self.credentials.iter().chain(&self.config)
     }
 

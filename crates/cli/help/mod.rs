@@ -5,8 +5,6 @@
 mod examples;
 pub(crate) mod hints;
 mod overview;
-#[cfg(test)]
-mod references;
 pub(crate) mod topics;
 pub(crate) mod variables;
 
@@ -66,5 +64,7 @@ fn heading(title: &str) -> String {
     format!("{style}{title}:{style:#}")
 }
 
+#[cfg(test)]
+mod references;
 #[cfg(test)]
 mod tests;

@@ -1,7 +1,7 @@
 //! The `palisade` program: parses the arguments, runs the command, and returns its exit code.
 //!
-//! `Command` lists the commands, and the module `commands` implements them. `child` manages the process that `palisade lock`
-//! starts.
+//! `Command` lists the commands, and the module `commands` implements them. `running::child` manages the process that
+//! `palisade lock` starts.
 
 // `println!` and `eprintln!` panic if the output is closed. In `palisade lock`, such a panic would release the lock while the
 // command is still running. Use `say!` instead.
@@ -12,34 +12,13 @@ mod output;
 
 mod args;
 mod backups;
-mod bucket;
-mod certificates;
-mod child;
 mod cluster;
 mod commands;
-mod compat;
-mod dispatch;
 mod display;
 mod exit;
-mod failure;
-mod files;
 mod help;
-mod job;
-mod json_log;
-mod locked;
-mod log_limit;
-mod logging;
-mod postgres;
-#[cfg(test)]
-mod references;
-mod schedule;
-mod stderr;
-mod svg;
-mod test_cluster;
-mod topics;
-mod values;
-mod variables;
-mod watchdog;
+mod running;
+mod startup;
 
 use std::ffi::OsString;
 use std::io::IsTerminal;
@@ -49,8 +28,7 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use args::Globals;
-use child::ExecChildArgs;
+use args::{Globals, values};
 use commands::access::AccessArgs;
 use commands::admin::AdminCommand;
 use commands::backup::BackupArgs;
@@ -84,6 +62,11 @@ use commands::watch::WatchArgs;
 use commands::who::WhoArgs;
 use commands::why::WhyArgs;
 use exit::Exit;
+use help::{topics, variables};
+use output::{json_log, stderr};
+use running::child::{self, ExecChildArgs};
+use running::locked;
+use startup::{dispatch, logging};
 
 /// A node makes many small allocations. This allocator gives 8 % more acquisitions per second than the default one, but needs
 /// more memory (measured with `benches/peers/compare` and 64 tasks).
@@ -197,8 +180,6 @@ enum Command {
     /// Execute a command so that the kernel kills it when its parent dies (used by `palisade lock`)
     #[command(hide = true)]
     ExecChild(ExecChildArgs),
-    #[command(flatten)]
-    Earlier(compat::storage::EarlierCommand),
 }
 
 impl Command {
@@ -272,9 +253,8 @@ fn main() -> ExitCode {
 
 /// Parses the command line. The syntax of `palisade lock` depends on whether it contains `--`.
 fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
-    let mut program = compat::add_names(help::for_terminal(Cli::command()));
-    program = values::allow_negative_numbers(program);
-    let command = compat::command_word(&words, &program);
+    let mut program = values::allow_negative_numbers(help::for_terminal(Cli::command()));
+    let command = args::command_word(&words, &program);
     if command == "serve" {
         json_log::select(&words);
         program = commands::serve::variables::without_unusable(program, &words);
@@ -282,11 +262,9 @@ fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
     if !words.iter().any(|word| word == "--") {
         program = program.mut_subcommand("lock", commands::lock::without_separator);
     }
-    let translated = compat::translate(&words, &program)?;
-    let matches = program.try_get_matches_from_mut(translated).map_err(|error| {
+    let matches = program.try_get_matches_from_mut(&words).map_err(|error| {
         help::hints::with_variable(help::hints::with_hint(error, command), program.find_subcommand(command))
     })?;
-    compat::apply(&matches, &words, &program);
     let mut cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut program))?;
     // Ignore PALISADE_ENDPOINTS if it is empty, or if `--context` or PALISADE_CONTEXT names a context. The endpoints of such a
     // context can be replaced only by the flag `--endpoints`.

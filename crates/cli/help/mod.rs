@@ -5,6 +5,8 @@
 mod examples;
 pub(crate) mod hints;
 mod overview;
+pub(crate) mod topics;
+pub(crate) mod variables;
 
 use clap::Command;
 use clap::builder::Styles;
@@ -62,5 +64,7 @@ fn heading(title: &str) -> String {
     format!("{style}{title}:{style:#}")
 }
 
+#[cfg(test)]
+mod references;
 #[cfg(test)]
 mod tests;

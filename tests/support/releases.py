@@ -1,41 +1,29 @@
-"""Finds the releases, what was recorded of them, and their source code.
+"""Lists the releases, and finds their data and their source code.
 
-As a script, it prints the release before this checkout. With `--build`, it compiles that release and prints its program's path.
+As a script, it compiles the last release and prints the path of its binary.
 """
 
 import functools
-import json
 import os
 import shutil
 import subprocess
-import sys
 import tempfile
 
-import difference
 from cluster import REPOSITORY, TARGET
 
 FORMATS = REPOSITORY / "tests/formats"
 TABLE_OF_RELEASES = REPOSITORY / "CHANGELOG.md"
-# The releases whose programs and data must work with this checkout. `just add-release` has written a folder for each of them.
-RELEASES = sorted(path.parent.name for path in FORMATS.glob("*/calls.json"))
+# Each release has a folder in `FORMATS`. The data of the first one needs a migration, so it has tests of its own.
+FIRST = "6f68d71"
+# The releases whose data opens as it is, from the oldest to the newest.
+RELEASES = ["54ec172", "b73de67", "4b18279", "1e0699e", "4360c38", "f995069", "47f9a22"]
+RELEASES_WITH_BUCKETS = RELEASES[RELEASES.index("1e0699e") :]
+# Programs that follow the manual of this release must keep working, and so must a rolling upgrade from it.
+LAST = RELEASES[-1]
 
 
 def git(*arguments):
     return subprocess.run(["git", "-C", REPOSITORY, *arguments], check=True, stdout=subprocess.PIPE).stdout
-
-
-def recorded(release, name):
-    """Returns a whole document of a release, also if its file has only the difference from the release `base`."""
-    stored = json.loads((FORMATS / release / name).read_text())
-    if isinstance(stored, dict) and "base" in stored:
-        return difference.apply(recorded(stored["base"], name), stored["difference"])
-    return stored
-
-
-def predecessor(commit: str) -> str:
-    """Returns the newest release among the ancestors of a commit."""
-    ancestors = git("rev-list", "--topo-order", f"{commit}^@").decode().split()
-    return next(ancestor[:7] for ancestor in ancestors if ancestor[:7] in RELEASES)
 
 
 @functools.cache
@@ -77,5 +65,4 @@ def assert_kept(released, current, what):
 
 
 if __name__ == "__main__":
-    previous = predecessor("HEAD")
-    print(build(previous) if sys.argv[1:] == ["--build"] else previous)
+    print(build(LAST))

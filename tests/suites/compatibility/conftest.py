@@ -4,7 +4,7 @@ import pytest
 import store
 
 # Without this, a failed assertion in these modules would show no values.
-pytest.register_assert_rewrite("stored_bucket", "stored_jobs")
+pytest.register_assert_rewrite("first_release", "stored_bucket", "stored_jobs")
 
 
 @pytest.fixture(scope="session")

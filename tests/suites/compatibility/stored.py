@@ -14,6 +14,7 @@ import tarfile
 from pathlib import Path
 
 import recipes
+import stored_backup
 import stored_history
 import stored_jobs
 from cluster import NODES, CallFailed, Cluster, wait_until
@@ -21,7 +22,7 @@ from cluster import NODES, CallFailed, Cluster, wait_until
 ENGINES = ["segments", "sled"]
 PARTS = ["snapshot", "log"]
 # Filling one part takes fewer log entries than this.
-SNAPSHOT_COUNT = 250
+SNAPSHOT_COUNT = 300
 DAY = 86_400_000
 # These fields describe the running program or the current time, and aren't stored.
 VOLATILE = re.compile(r".*ago_ms|.*remaining_ms|held_ms|waited_ms|index|health|connected|storm|newest_version")
@@ -64,7 +65,7 @@ def stored_part(value):
 def differences(expected, found, path=""):
     """Lists what `found` lacks of `expected`. A later release may add fields."""
     if isinstance(expected, dict) and isinstance(found, dict):
-        return [line for name in expected for line in differences(expected[name], found.get(name), f"{path}.{name}")]
+        return [line for name in expected for line in differences(expected[name], found.get(name, "missing"), f"{path}.{name}")]
     if isinstance(expected, list) and isinstance(found, list) and len(expected) == len(found):
         return [line for at, inner in enumerate(expected) for line in differences(inner, found[at], f"{path}[{at}]")]
     return [] if expected == found else [f"{path} was {expected!r}, but is {found!r}"]
@@ -108,6 +109,7 @@ def fill(cluster, part):
     wait_until(lambda: cluster.lock(held)["queue"], "a request waits")
     wait_until(lambda: not cluster.lock(f"{part}/expired")["held"], "a lease ends")
     wait_until(lambda: call("list_writes", lock=held)["writes"], "the report is in the log")
+    stored_backup.fill(cluster, part)
     lease, member = recipes.fill(cluster, part)
     known = {"request": request, "token": token, "sequencer": sequencer, "released": released, "lease": lease}
     return known | {"jobs": stored_jobs.fill(cluster, part)}, [waiter, member]
@@ -121,7 +123,7 @@ def reads():
         yield "list_writes", {"lock": f"{part}/held"}
         jobs = [f"{part}/daily", *stored_jobs.locks(part), *stored_jobs.timeline_locks(part)]
         yield from (("list_runs", {"lock": lock}) for lock in jobs)
-        own = [f"{part}/{name}" for name in ("held", "pool", "read", "released", "broken", "expired")]
+        own = [f"{part}/{name}" for name in ("held", "pool", "read", "released", "broken", "expired", "rare")]
         for lock in [*own, *recipes.locks(part)]:
             yield from ((read, {"lock": lock}) for read in ("get_lock", "get_history"))
 
@@ -141,6 +143,7 @@ def write(program, engine, folder):
         second, second_processes = fill(cluster, "log")
         cluster.run("backup", folder / "backup.jsonl")
         answers = [[operation, fields, stored_part(cluster.call(operation, **fields))] for operation, fields in reads()]
+        stored_backup.drop_overlaps(next(answer for operation, _, answer in answers if operation == "list_principals"))
         facts = {"holders": {"snapshot": first, "log": second}, "reads": answers}
         (folder / "facts.json").write_text(json.dumps(facts, indent=1))
         for process in first_processes + second_processes:
@@ -183,7 +186,16 @@ def check_nodes(program, folder, launcher=()):
 
 
 def backup_items(path):
-    return [json.loads(line) for line in path.read_text().splitlines()[1:-1]]
+    """Returns the lines of a backup, without the values that depend on the other lines or on when it was taken."""
+    first, *items, last = stored_backup.lines(path)
+    first["backup"] |= dict.fromkeys(first["backup"].keys() & {"last_token", "last_command_at_us"})
+    return [first, *items, {kind: dict.fromkeys(fields) for kind, fields in last.items()}]
+
+
+def restorable_items(path):
+    """Leaves out the history, and the principal whose previous access token is restored only until it expires."""
+    items = [item for item in stored_backup.lines(path) if item.keys().isdisjoint({"backup", "incident", "ended_hold", "end"})]
+    return [item for item in items if not item.get("principal", {}).get("name", "").endswith(stored_backup.RENEWED)]
 
 
 def check_checkpoint(cluster, part):
@@ -212,6 +224,10 @@ def check_backup(program, folder):
         shutil.rmtree(folder / f"n{node + 1}")
     with StoredCluster(program, folder) as cluster:
         cluster.run("restore", folder / "backup.jsonl", "--yes")
+        cluster.run("backup", folder / "restored.jsonl")
+        restored = restorable_items(folder / "restored.jsonl")
+        lost = [item for item in restorable_items(folder / "backup.jsonl") if all(differences(item, found) for found in restored)]
+        assert not lost, f"the restore has lost or changed {lost}"
         facts = json.loads((folder / "facts.json").read_text())
         settings = next(was for read, _, was in facts["reads"] if read == "get_settings")
         # A new cluster starts with the newest cluster version.

@@ -13,8 +13,8 @@ from pathlib import Path
 import store
 from cluster import Cluster
 from releases import assert_kept
-from replay import fields
 from stored import StoredCluster
+from stored_backup import values
 
 LOCK = "export"
 # Prints its token, and writes it after the content of the current run.
@@ -88,7 +88,8 @@ def describe_pointer(data):
     """Returns the format of the first line, and the fields of the first and the third one."""
     header, _, record = data.decode().splitlines()
     name, version, marks = header.split(" ", 2)
-    return {f"{name} {version}"} | fields(json.loads(marks), "header") | fields(json.loads(record), "record")
+    fields = values({"header": json.loads(marks), "record": json.loads(record)})
+    return {f"{name} {version}", *(f"{path}: {type(value).__name__}" for path, value in fields)}
 
 
 def check(program, s3, folder):

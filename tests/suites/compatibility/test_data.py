@@ -5,9 +5,10 @@ import subprocess
 
 import pytest
 import stored
+import stored_backup
 import stored_bucket
 from cluster import PROGRAM, REPOSITORY, wait_until
-from releases import FORMATS, RELEASES, TABLE_OF_RELEASES, assert_kept, git, recorded
+from releases import FIRST, FORMATS, RELEASES, RELEASES_WITH_BUCKETS, TABLE_OF_RELEASES, assert_kept, git
 
 each_release = pytest.mark.parametrize("release", RELEASES)
 each_engine = pytest.mark.parametrize("engine", stored.ENGINES)
@@ -87,23 +88,43 @@ def test_backups_restore(release, engine, tmp_path):
     stored.check_backup(PROGRAM, tmp_path)
 
 
-@pytest.mark.parametrize("release", [release for release in RELEASES if "bucket" in recorded(release, "commands.json")])
+@pytest.mark.parametrize("release", RELEASES_WITH_BUCKETS)
 def test_publications_continue(release, s3, tmp_path):
     stored.unpack(FORMATS / release / "bucket.tar.xz", tmp_path)
     stored_bucket.check(PROGRAM, s3, tmp_path)
 
 
-@each_release
+def test_the_list_of_releases_matches_the_fixtures():
+    """A release that the list lacks would silently have no tests."""
+    listed = {f"{FIRST}/{name}.tar.xz" for name in ("data", "killed-segments", "killed-sled")}
+    listed |= {f"{release}/{name}.tar.xz" for release in RELEASES for name in (*stored.ENGINES, "marks")}
+    listed |= {f"{release}/bucket.tar.xz" for release in RELEASES_WITH_BUCKETS}
+    assert {str(path.relative_to(FORMATS)) for path in FORMATS.glob("*/*.tar.xz")} == listed
+
+
+def test_a_stored_backup_has_each_kind_of_line_and_the_rare_values(tmp_path):
+    stored.unpack(FORMATS / "47f9a22/segments.tar.xz", tmp_path)
+    lines = stored_backup.lines(tmp_path / "backup.jsonl")
+    kinds = "backup settings delay_rule checkpoint job job_keys principal incident ended_hold end"
+    assert {kind for line in lines for kind in line} == set(kinds.split())
+    values = list(stored_backup.values(lines))
+    assert {path for path, value in values if value is None} >= {
+        f"[].{name}" for name in ("delay_rule.value", "checkpoint.value", "principal.value", "principal.value.credential.key_id")
+    }
+    rare = "checkpoint.slot principal.value.previous.key_id principal.value.overlap_until_us incident.next_holds incident.lost.slot"
+    assert {path for path, value in values if value} >= {f"[].{name}" for name in rare.split()}
+
+
+@pytest.mark.parametrize("release", [FIRST, *RELEASES])
 def test_the_table_of_releases_has_the_release(release):
     assert f"({release}) |" in TABLE_OF_RELEASES.read_text()
 
 
 def test_released_fixtures_are_unchanged():
     """Compares with the Git history, because a list of checksums could be rewritten along with a fixture."""
-    assert "54ec172" in RELEASES
     # The folder of a release is frozen by the commit that adds it. The log starts with the newest commit.
     log = git("log", "--format=", "--raw", "--no-abbrev", "--no-renames", "--diff-filter=A", "--", "tests/formats").decode()
-    frozen = {path: blob for blob, path in re.findall(r"(\w+) A\t(tests/formats/[0-9a-f]{7}/.*)", log)}
+    frozen = {path: blob for blob, path in re.findall(r"(\w+) A\t(tests/formats/[0-9a-f]{7}/.*\.(?:xz|bin))$", log, re.MULTILINE)}
     # The samples of a format version are frozen by the first release that has them.
     for release in RELEASES:
         listing = git("ls-tree", "-r", release, "tests/formats").decode()

@@ -1,8 +1,8 @@
-"""Upgrades a real build of each release to the tested program, one node after another and under load.
+"""Upgrades a real build of the last release to the tested program, one node after another and under load.
 
-Then the release restores a backup of the tested program, and its own clients and conformance suite run against that program.
+The release also restores a backup of the tested program, and its clients run against that program.
 
-    tests/suites/compatibility/run --upgrade [--release-build] [RELEASE...]
+    tests/suites/compatibility/run --upgrade [--release-build]
 
 --release-build leaves out the job keys, which need a preloaded library that a static binary ignores, and the release's clients.
 """
@@ -15,12 +15,14 @@ import shutil
 import subprocess
 import sys
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import released_clients
 import stored
 import upgrade_jobs
 from cluster import NODES, PROGRAM, Cluster, wait_until
-from releases import RELEASES, build, run_in, source
+from releases import LAST, build, source
 
 HELD_BY_COMMANDS, HELD_BY_PYTHON, TAKING_TURNS = 5, 20, 4
 # Holds locks until its standard input ends. The release of a lock that was lost raises an error.
@@ -99,7 +101,7 @@ def restart(cluster, node, program, is_killed=False):
 
 
 def with_release(cluster: Cluster, old: Path, *options: str) -> Cluster:
-    """Makes the nodes start as a release, with only these options. Releases before 0.2.0 refuse slow election timers."""
+    """Makes the nodes start as a release, with only these options, and so with the production timers."""
     cluster.programs, cluster.options = [old for _ in NODES], [list(options) for _ in NODES]
     return cluster
 
@@ -148,8 +150,9 @@ def keep_history(release, old):
         print(f"upgraded {release}: the history is whole", flush=True)
 
 
-def go_back(release, old, folder, cli):
-    """Takes the way of docs/operate/upgrade.md back to a release, after the cluster version has risen."""
+def write_backups(old, folder):
+    """Fills a cluster of the tested program, saves it with both programs, and removes its nodes. Returns its last token."""
+    folder.mkdir()
     stored.write(PROGRAM, stored.ENGINES[0], folder)
     with stored.StoredCluster(PROGRAM, folder) as cluster:
         cluster.run("lock", "scheduled", "--schedule", "@daily", "true")
@@ -159,6 +162,11 @@ def go_back(release, old, folder, cli):
         subprocess.run([old, "backup", folder / "backup.jsonl"], env=cluster.environment, check=True)
     for node in NODES:
         shutil.rmtree(folder / f"n{node + 1}")
+    return last_token
+
+
+def go_back(release, old, folder, cli, last_token):
+    """Takes the way of docs/operate/upgrade.md back to a release, after the cluster version has risen."""
     with with_release(stored.StoredCluster(old, folder), old) as cluster:
         backup = folder / ("backup.jsonl" if cli == old else "whole.jsonl")
         subprocess.run([cli, "admin", "upgrade"], env=cluster.environment, check=True)
@@ -173,17 +181,20 @@ def go_back(release, old, folder, cli):
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(usage=__doc__)
-    parser.add_argument("releases", nargs="*")
     parser.add_argument("--release-build", action="store_true")
     options = parser.parse_args()
-    for release in options.releases or RELEASES:
-        program = build(release)
-        for engine in stored.ENGINES:
-            upgrade(release, program, engine)
-        keep_history(release, program)
-        for cli in (program, PROGRAM):
-            with tempfile.TemporaryDirectory() as temporary:
-                go_back(release, program, Path(temporary), cli)
+    program = build(LAST)
+    for engine in stored.ENGINES:
+        upgrade(LAST, program, engine)
+    keep_history(LAST, program)
+    with tempfile.TemporaryDirectory() as temporary:
+        written = Path(temporary, "written")
+        last_token = write_backups(program, written)
+        for number, cli in enumerate([program, PROGRAM]):
+            go_back(LAST, program, shutil.copytree(written, Path(temporary, str(number))), cli, last_token)
         if not options.release_build:
-            upgrade_jobs.keep_keys(release, with_release(Cluster(), program), restart)
-            run_in(release, "clients/check", PALISADE_BIN=str(PROGRAM))
+            upgrade_jobs.keep_keys(LAST, with_release(Cluster(), program), restart)
+            actors = [released_clients.build_actor(language, Path(temporary)) for language in released_clients.LANGUAGES]
+            # The scenarios mostly wait, so three clusters fit on two cores.
+            with ThreadPoolExecutor(3) as threads:
+                print(*threads.map(lambda actor: released_clients.play(actor, released_clients.LONG), actors), sep="\n")

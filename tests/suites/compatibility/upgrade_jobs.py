@@ -7,12 +7,8 @@ import time
 from cluster import NODES, PROGRAM
 
 KEYS = {"days": "2027-01-01/{}", "months": "shop{}-202701", "times": "19{:02}01"}
-# The numbers of keys that run again, by cluster version. Of 34 keys, two have left the record.
-REPEATS = {
-    5: {"days": 0, "months": 0, "times": 0},
-    6: {"days": 0, "months": 2, "times": 2},
-    7: {"days": 0, "months": 0, "times": 2},
-}
+# The numbers of keys that run again. Of 34 keys, two have left the record, and a time of day may recur.
+REPEATS = {"days": 0, "months": 0, "times": 2}
 # The nodes hash a table of up to 64 KiB at every multiple of this log index. The interval doubles with the size.
 HASH_INTERVAL = 4096
 
@@ -47,25 +43,22 @@ def keep_keys(release, cluster, restart):
     cluster.launcher = ["env", f"LD_PRELOAD={library}", f"FAKETIME_TIMESTAMP_FILE={clock}", "FAKETIME_CACHE_DURATION=1"]
     cluster.launcher += ["FAKETIME_DONT_FAKE_MONOTONIC=1", "FAKETIME_FORCE_MONOTONIC_FIX=0"]
 
-    def check(hour, version):
+    def check(hour):
         clock.with_suffix(".new").write_text(f"+{hour}h")
         clock.with_suffix(".new").replace(clock)
         time.sleep(2)
         repeats = run_loops(cluster, old)
-        assert repeats == REPEATS[version], (hour, repeats)
+        assert repeats == REPEATS, (hour, repeats)
         compare_hashes(cluster)
 
     with cluster:
-        version = cluster.call("get_status")["cluster_version"]
-        if version < min(REPEATS):
-            return
         cluster.call("set_settings", settings={"history_others_max": 10})
         assert run_loops(cluster, old) == dict.fromkeys(KEYS, 34)
         # The new program leads two old nodes, and then an old node leads two new ones.
         for node, leader in [(0, "n1"), (1, "n3"), (2, "n2")]:
             restart(cluster, node, PROGRAM)
             cluster.call("move_leader", name=leader)
-            check(node + 1, version)
+            check(node + 1)
         cluster.run("admin", "upgrade")
-        check(4, max(REPEATS))
+        check(4)
     print(f"upgraded {release}: the jobs have kept their keys, and the state hashes agree", flush=True)

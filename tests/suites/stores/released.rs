@@ -196,7 +196,8 @@ fn marks_of_each_release_open() {
     let releases = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/formats")).unwrap();
     let archives = releases.map(|release| release.unwrap().path().join("marks.tar.xz"));
     let archives: Vec<_> = archives.filter(|archive| archive.exists()).collect();
-    assert!(!archives.is_empty());
+    // `tests/suites/compatibility` compares the archives with the list of releases.
+    assert!(archives.len() >= 7, "{archives:?}");
     for (archive, upgrades) in archives.iter().flat_map(|archive| [(archive, false), (archive, true)]) {
         let folder = TempDir::new().unwrap();
         succeed(Command::new("tar").arg("-xf").arg(archive).arg("-C").arg(folder.path()));

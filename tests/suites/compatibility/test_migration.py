@@ -3,14 +3,15 @@
 import base64
 import hashlib
 import json
+import re
 import shutil
 import subprocess
 
+import first_release
 import pytest
-import scenario
 import stored
-from cluster import NODES, PROGRAM, Cluster
-from nodes import ENDPOINTS, MIGRATE, PEERS, RECORDED, fetch, get, open_session, post, request, run, running, serve_command
+from cluster import NODES, PROGRAM, REPOSITORY
+from first_release import ENDPOINTS, MIGRATE, PEERS, RECORDED, MigratedCluster, key_of, migrate, run, state_of
 
 each_engine = pytest.mark.parametrize("engine", stored.ENGINES)
 
@@ -38,7 +39,7 @@ def directories(folder):
 def test_nodes_that_were_killed_under_load_migrate(engine, tmp_path):
     stored.unpack(RECORDED / f"killed-{engine}.tar.xz", tmp_path / "old")
     before = contents(tmp_path / "old")
-    scenario.check(tmp_path / "old", tmp_path / "new")
+    first_release.check(tmp_path / "old", tmp_path / "new")
     assert contents(tmp_path / "old") == before
     assert (tmp_path / "new/n1/log/db").exists() == (engine == "sled")
 
@@ -49,7 +50,9 @@ def test_a_node_prints_the_command_for_its_old_directory(engine, data):
     # sled writes to this file whenever it opens it.
     before = {path: content for path, content in contents(folder).items() if content and path.name != "db"}
     backup = [PROGRAM, "backup", data / "backup.jsonl", "--data-dir", folder / "n1"]
-    for command, code in [(serve_command(PROGRAM, folder, 0), 2), (backup, 1)]:
+    members = ",".join(f"n{node + 1}={PEERS[node]}" for node in NODES)
+    serve = [PROGRAM, "serve", "--insecure", "--name", "n1", "--members", members, "--data-dir", folder / "n1"]
+    for command, code in [([*serve, "--listen", ENDPOINTS[0], "--peer-listen", PEERS[0]], 2), (backup, 1)]:
         result = run(*command)
         assert result.returncode == code, result.stderr
         assert "damaged" not in result.stderr
@@ -58,20 +61,11 @@ def test_a_node_prints_the_command_for_its_old_directory(engine, data):
     assert before.items() <= contents(folder).items()
 
 
-class SecureCluster(Cluster):
-    def __init__(self, folder):
-        super().__init__()
-        self.endpoints, self.peers, self.data, self.key = ENDPOINTS, PEERS, folder, folder / "cluster.key"
-
-    def create_credentials(self):
-        self.run("context", "new", self.context, "--key", self.key, "--endpoints", ",".join(self.endpoints))
-
-
 @each_engine
 def test_a_migrated_cluster_serves_todays_api_with_tls(engine, data, tmp_path):
     facts = facts_of(data / engine)
-    scenario.migrate(data / engine, tmp_path / "new")
-    with SecureCluster(tmp_path / "new") as cluster:
+    migrate(data / engine, tmp_path / "new")
+    with MigratedCluster(tmp_path / "new") as cluster:
         for read, fields, was in facts["reads"]:
             found = cluster.call(read, **fields)
             # The facts leave out the rule that made the log long enough for a snapshot.
@@ -81,11 +75,10 @@ def test_a_migrated_cluster_serves_todays_api_with_tls(engine, data, tmp_path):
         worker = json.loads(cluster.add_principal("worker", "acquire *").read_text())["token"]
         for part in ("snapshot", "tail"):
             holder = facts[part]
-            session = {"session": holder["session"], "secret": holder["secret"]}
-            assert cluster.request(1, "/v1/sessions/keepalive", session, worker)[0] == 401, "the session belongs to root"
-            assert cluster.call("sessions/keepalive", **session)["renewed"]
-            assert cluster.call("check", items=[{"sequencer": holder["sequencer"]}])["results"][0]["state"] == "current"
-            key = hashlib.sha256(bytes.fromhex(holder["secret"])).hexdigest()
+            key = key_of(holder)
+            assert cluster.request(1, "/v1/keep_alive", {"key": key}, worker)[0] in (403, 404, 410), "the session belongs to root"
+            cluster.call("keep_alive", key=key)
+            assert state_of(cluster, holder["sequencer"]) == "current"
             cluster.call("release", key=key, number=1, token=holder["token"])
             assert cluster.lock(f"{part}/held")["token"] > facts["last_token"]
         cluster.run("backup", tmp_path / "backup.jsonl")
@@ -95,20 +88,20 @@ def test_a_migrated_cluster_serves_todays_api_with_tls(engine, data, tmp_path):
 def test_old_public_keys_verify_until_a_rotation_ends(data, tmp_path):
     sequencer = facts_of(data / "segments")["tail"]["sequencer"]
     old_id = json.loads(base64.urlsafe_b64decode(sequencer.split(".")[0] + "=="))["kid"]
-    scenario.migrate(data / "segments", tmp_path / "new")
+    migrate(data / "segments", tmp_path / "new")
     for is_known in (True, False):
-        with running(PROGRAM, tmp_path / "new"):
-            assert (old_id in fetch("/.well-known/jwks.json")[1]) == is_known
-            assert post("sequencers/check", sequencer=sequencer)["state"] == ("current" if is_known else "unknown_key")
+        with MigratedCluster(tmp_path / "new") as cluster:
+            assert (old_id in [key["kid"] for key in cluster.request(0, "/.well-known/jwks.json")[1]["keys"]]) == is_known
+            assert state_of(cluster, sequencer) == ("current" if is_known else "unknown_key")
         for _ in range(3):
             result = run(PROGRAM, "key", "rotate", tmp_path / "new/cluster.key", "--force")
             assert result.returncode == 0, result.stderr
 
 
 def test_a_majority_is_enough_and_the_lost_node_gets_a_directory(data, tmp_path):
-    scenario.migrate(data / "segments", tmp_path / "new", nodes=[1, 2])
-    with running(PROGRAM, tmp_path / "new", nodes=[0, 1]):
-        assert get("locks/who", name="tail/held")["token"] == str(facts_of(data / "segments")["tail"]["token"])
+    migrate(data / "segments", tmp_path / "new", nodes=[1, 2])
+    with MigratedCluster(tmp_path / "new", absent=[2]) as cluster:
+        assert cluster.lock("tail/held")["token"] == facts_of(data / "segments")["tail"]["token"]
 
 
 @pytest.mark.parametrize("names", [("lagging-n1", "n2"), ("n2", "lagging-n1")])
@@ -117,13 +110,13 @@ def test_the_newest_log_wins_over_one_that_lags(names, tmp_path):
     stored.unpack(RECORDED / "killed-segments.tar.xz", old)
     result = run(MIGRATE, "--out", tmp_path / "new", *(old / name for name in names))
     assert result.returncode == 0, result.stderr
-    with running(PROGRAM, tmp_path / "new"):
-        assert get("locks/who", name="log/held")["token"] == facts_of(old)["holders"]["log"]["held"]["token"]
+    with MigratedCluster(tmp_path / "new") as cluster:
+        assert cluster.lock("log/held")["token"] == int(facts_of(old)["holders"]["log"]["held"]["token"])
 
 
 def test_mistakes_get_a_clear_error_and_leave_nothing(data, tmp_path):
     (n1, n2, n3), out = directories(data / "segments"), tmp_path / "new"
-    scenario.migrate(data / "segments", tmp_path / "migrated")
+    migrate(data / "segments", tmp_path / "migrated")
     damaged = shutil.copytree(n3, data / "damaged")
     (snapshot,) = (damaged / "snapshots").iterdir()
     snapshot.write_bytes(snapshot.read_bytes()[:-100])
@@ -145,8 +138,8 @@ def test_mistakes_get_a_clear_error_and_leave_nothing(data, tmp_path):
 
 @each_engine
 def test_a_running_node_is_refused(engine, data, tmp_path):
-    scenario.migrate(data / engine, tmp_path / "new")
-    with running(PROGRAM, tmp_path / "new"):
+    migrate(data / engine, tmp_path / "new")
+    with MigratedCluster(tmp_path / "new"):
         result = run(MIGRATE, "--out", tmp_path / "again", *directories(tmp_path / "new"))
     assert "is in use; stop all nodes" in result.stderr
 
@@ -161,39 +154,30 @@ def test_an_interrupted_run_leaves_no_result_and_can_be_repeated(data, tmp_path)
             process.kill()
         assert not (tmp_path / "new").exists()
         assert contents(data) == before
-    scenario.migrate(old, tmp_path / "new")
+    migrate(old, tmp_path / "new")
     assert sorted(path.name for path in tmp_path.iterdir()) == ["new", "old"]
-    with running(PROGRAM, tmp_path / "new"):
-        assert get("locks/who", name="tail/held")["held"]
+    with MigratedCluster(tmp_path / "new") as cluster:
+        assert cluster.lock("tail/held")["held"]
 
 
 def test_a_node_joins_a_migrated_cluster_after_it_has_lost_its_disk(data, tmp_path):
     new = tmp_path / "new"
-    scenario.migrate(data / "segments", new)
+    migrate(data / "segments", new)
     shutil.rmtree(new / "n3")
-    with running(PROGRAM, new, nodes=[0, 1]), running(PROGRAM, new, nodes=[2]):
-        assert run(PROGRAM, "status", "--wait-ready", "--timeout", "60s").returncode == 0
-        assert request("status?local=true", node=2)[1]["locks_held"] == get("status")["locks_held"] != "0"
+    with MigratedCluster(new, absent=[2]) as cluster:
+        cluster.absent = []
+        cluster.start(2)
+        cluster.run("status", "--wait-ready", "--timeout", "60s")
+        cluster.wait_ready()
+        local = cluster.request(2, "/v1/get_status?local=true")[1]
+        assert local["slots_held"] == cluster.call("get_status")["slots_held"] != 0
 
 
-def test_storage_convert_changes_the_engine_of_a_stopped_node(data, tmp_path):
-    new = tmp_path / "new"
-    scenario.migrate(data / "segments", new)
-
-    def convert(directory, engine):
-        return run(PROGRAM, "storage", "convert", "--data-dir", directory, "--to", engine, "-o", "json")
-
-    for number, (before, engine) in enumerate([("segments", "sled"), ("sled", "segments")]):
-        with running(PROGRAM, new, "--storage", before):
-            token = post("locks/acquire", open_session("holder"), number=1, lock=f"converted/{number}")["token"]
-            assert "is in use" in convert(new / "n1", engine).stderr
-        # An interrupted run leaves this folder.
-        shutil.copytree(new / "n1/log", new / "n1/log.new")
-        for directory in directories(new):
-            result = json.loads(convert(directory, engine).stdout)
-            assert (result["from"], result["to"], result["converted"]) == (before, engine, True)
-            assert sorted(path.name for path in directory.iterdir()) == ["log", "snapshots"]
-        assert json.loads(convert(new / "n1", engine).stdout)["converted"] is False
-        with running(PROGRAM, new, "--storage", engine):
-            assert get("locks/who", name=f"converted/{number}")["token"] == token
-    assert convert(tmp_path, "sled").returncode == 5
+def test_the_command_of_the_migration_page_migrates(data, tmp_path):
+    """Runs the arguments of the page with the debug build, which Cargo would only compile again with optimization."""
+    paths = {"NEW_FOLDER": tmp_path / "new"} | {f"DATA_DIR_{node}": data / f"segments/n{node}" for node in (1, 2, 3)}
+    page = (REPOSITORY / "crates/migrate/README.md").read_text()
+    (arguments,) = re.findall(r"cargo run --release --package palisade-migrate -- (.*)", page)
+    subprocess.run([MIGRATE, *(paths.get(word, word) for word in arguments.split())], check=True)
+    with MigratedCluster(tmp_path / "new") as cluster:
+        assert cluster.lock("tail/held")["held"]

@@ -27,9 +27,9 @@ seed SEED:
 
 # Run every step at its long size; takes many hours on two cores
 nightly *ARGUMENTS:
-    .ci/run --nightly {{ARGUMENTS}}
+    .ci/run --all --long {{ARGUMENTS}}
 
-# Make a commit a release: record its interfaces and its data, which all later changes must keep
+# Make a commit a release: record its data, which every later release must open
 add-release COMMIT:
     tests/suites/compatibility/run --record {{COMMIT}}
 

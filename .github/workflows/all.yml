@@ -22,7 +22,7 @@ jobs:
       - id: list
         shell: bash
         run: |
-          names=$(.ci/run --list | jq --compact-output --null-input --raw-input '[inputs | scan("^[^ ]+")]')
+          names=$(.ci/run --list | grep -v '(extra-named)$' | jq --compact-output --null-input --raw-input '[inputs | scan("^[^ ]+")]')
           echo "steps=$names" >> "$GITHUB_OUTPUT"
 
   step:

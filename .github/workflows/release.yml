@@ -37,7 +37,6 @@ jobs:
       - name: Check that the tag is the version of the program
         run: grep --fixed-strings --line-regexp "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - uses: ./.github/actions/prepare
-      - run: .ci/run --in-place --tools optimized
       - name: Build the static program, and run its demo
         run: |
           program=$(scripts/optimize.sh)

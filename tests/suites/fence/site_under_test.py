@@ -59,10 +59,10 @@ class Site(contextlib.ExitStack):
     def connect(self, **more):
         return self.enter_context(contextlib.closing(self.server.connect(self.name, **more)))
 
-    def start(self, *words, program=PROGRAM, **variables):
+    def start(self, *words, **variables):
         """Starts `palisade`. It is killed at the end of the test."""
         pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "stdin": subprocess.PIPE}
-        command = [program, *words]
+        command = [PROGRAM, *words]
         process = self.enter_context(subprocess.Popen(command, env=self.environment | variables, text=True, **pipes))
         self.callback(process.kill)
         return process

@@ -13,8 +13,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-import releases
-from cluster import PROGRAM, wait_until
+from cluster import wait_until
 
 SECONDS = float(os.environ.get("PALISADE_CHAOS_SECONDS") or 10)
 SEED = int(os.environ.get("PALISADE_CHAOS_SEED") or random.randrange(10**6))
@@ -22,8 +21,6 @@ TABLES = """CREATE TABLE writes (token bigint); CREATE INDEX ON writes (token);
     CREATE TABLE holders (token bigint, seen bigint, start int, job int); CREATE TABLE failures (state text)"""
 LATE_WRITES = "SELECT coalesce(max((SELECT count(*) FROM writes WHERE token < holders.token) - seen), 0) FROM holders"
 FAULTS = ["freeze both", "freeze wrapper", "kill wrapper", "kill job", "freeze both"]
-# With PALISADE_CHAOS_RELEASE, about half of the holders use a real build of that release.
-PROGRAMS = [PROGRAM, *map(releases.build, os.environ.get("PALISADE_CHAOS_RELEASE", "").split())]
 starts = itertools.count()
 
 
@@ -38,7 +35,7 @@ def start_holder(site, options):
     lease = ["--ttl", "2s", "--lock-delay", "0s", "--kill-after", "0s"]
     for _ in range(10):
         start = next(starts)
-        wrapper = site.start("lock", site.lock, *lease, *options, "--", *job, str(start), program=random.choice(PROGRAMS))
+        wrapper = site.start("lock", site.lock, *lease, *options, "--", *job, str(start))
         started = f"SELECT job FROM holders WHERE start = {start} AND token IN (SELECT token FROM writes)"
         wait_until(lambda wrapper=wrapper, started=started: wrapper.poll() is not None or site.sql(started), "the job writes")
         # On a busy machine, a holder can lose its short lease without a fault, or the nodes their leader.

@@ -17,6 +17,7 @@ STEPS = """
 step unit alone '' '' '' 'sh step unit'
 step random extra-alone '' '' '' 'sh step random'
 step upgrade extra-build '' '' '' 'sh step upgrade'
+step mutants extra-named '' '' '' 'sh step mutants'
 """
 ALL = ["unit", "random", "upgrade"]
 
@@ -40,14 +41,28 @@ def checkout(tmp_path):
         ("--all", ALL),
         ("--all --without=random", ["unit", "upgrade"]),
         ("--long upgrade", ["upgrade:long:seeds"]),
-        ("--nightly", [f"{name}:long:seeds" for name in ALL]),
-        ("--nightly --without=simulation random", ["random:long"]),
-        ("simulation", ["random:seeds"]),
+        ("--all --long", [f"{name}:long:seeds" for name in ALL]),
+        ("mutants", ["mutants"]),
     ],
 )
 def test_a_command_line_selects_steps_and_sizes(checkout, line, ran):
     assert checkout.run(*line.split()) == ran
-    assert ("did not run" in checkout.output) == (len(ran) < len(ALL))
+    assert f"{len(ALL) + 1 - len(ran)} of the {len(ALL) + 1} steps did not run" in checkout.output
+
+
+@pytest.mark.parametrize(
+    ("line", "ran"),
+    [("sql", ["sql"]), ("sql:minio", ["sql-minio-part"]), ("minio", ["files-minio", "sql-minio-part"])],
+)
+def test_a_suite_runs_with_another_server(tmp_path, line, ran):
+    steps = """
+SERVER_TOOLS[minio]=''
+for name in files sql; do step $name alone '' '' '' "sh step $name"; done
+with_server files minio
+with_server sql minio part
+"""
+    step = 'echo "$1${PALISADE_STORE:+-$PALISADE_STORE}${2:+-$2}" >> "$NOTES/ran"'
+    assert sorted(Checkout(tmp_path / "checkout", steps, {"step": step}).run(line)) == ran
 
 
 @pytest.mark.parametrize("line", ["nothing", "unit --without=unit", "--everything", "--in-place --empty-cache"])
@@ -106,7 +121,7 @@ def test_no_workflow_has_its_own_list_of_steps():
 def test_upgrade_installs_the_tools_of_each_client():
     listed = subprocess.run([REPOSITORY / ".ci/run", "--list"], check=True, capture_output=True, text=True).stdout
     tools = {name: set(words.split()) for name, words in re.findall(r"^(\S+) .*\n((?: .*\n)*)", listed, re.MULTILINE)}
-    clients = [name for name in tools if name.startswith("clients-")]
+    clients = [name for name in tools if name.endswith("-conformance")]
     assert clients
     for name in clients:
         assert tools[name] - tools["upgrade"] == set(), name
@@ -114,7 +129,9 @@ def test_upgrade_installs_the_tools_of_each_client():
 
 def test_the_list_shows_each_step_once_under_a_heading():
     listed = subprocess.run([REPOSITORY / ".ci/run", "--list"], check=True, capture_output=True, text=True).stdout
-    declared = re.findall(r"^(?:step|suite) (\S+)", (REPOSITORY / ".ci/steps").read_text(), re.MULTILINE)
+    steps = (REPOSITORY / ".ci/steps").read_text()
+    declared = re.findall(r"^(?:step|suite) (\S+)", steps, re.MULTILINE)
+    declared += map(":".join, re.findall(r"^with_server (\S+) (\S+)", steps, re.MULTILINE))
     # The workflow all.yml reads the names in the same way.
     assert sorted(re.findall(r"^\S+", listed, re.MULTILINE)) == sorted(declared), "give each step one topic in .ci/steps"
     assert listed.split()[:4] == ["---", "Cluster", "---", "test"]

@@ -8,8 +8,8 @@ use std::path::PathBuf;
 use std::{env, fs};
 
 use prost::Message;
-use prost_types::field_descriptor_proto::Type;
-use prost_types::{DescriptorProto, FileDescriptorSet};
+use prost_types::field_descriptor_proto::{Label, Type};
+use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorSet};
 use tonic_prost_build::Builder;
 
 /// The package of the messages that clients send and receive.
@@ -17,10 +17,6 @@ const CLIENT_PACKAGE: &str = "palisade.v1";
 /// Messages that only exist on a stream, never as JSON.
 const STREAM_ONLY_MESSAGES: [&str; 6] =
     ["ClientFrame", "ServerFrame", "Request", "Response", "Item", "Event"];
-
-/// Calls that an implementation of their service may leave out. So one that was written for an earlier release still compiles.
-const OPTIONAL_RPCS: [&str; 7] =
-    ["Batch", "Poll", "ListRuns", "ListJobs", "CheckSequencer", "ListIncidentDetails", "ObserveHolders"];
 
 /// Fields that contain a secret.
 const SECRET_FIELDS: [&str; 3] = ["key", "access_token", "sequencer"];
@@ -48,26 +44,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         }
     }
     builder.compile_fds(descriptors)?;
-    let client_code = out.join(format!("{CLIENT_PACKAGE}.rs"));
-    fs::write(&client_code, with_default_methods(fs::read_to_string(&client_code)?)?)?;
     Ok(())
-}
-
-/// Gives the methods in [`OPTIONAL_RPCS`] a body in the trait of their service. tonic's own option for this would also remove the
-/// types of the streams from the trait.
-fn with_default_methods(mut code: String) -> Result<String, String> {
-    for rpc in OPTIONAL_RPCS {
-        let argument = format!("request: tonic::Request<super::{rpc}Request>,");
-        // The declaration ends with a semicolon. The method of the client has another argument, so it doesn't match.
-        let declaration =
-            code.find(&argument).and_then(|start| Some((start, start + code[start..].find(';')?)));
-        let (start, end) =
-            declaration.ok_or(format!("the generated code doesn't declare the method for {rpc}"))?;
-        let body = format!(" {{ Err(tonic::Status::unimplemented(\"this server has no {rpc}\")) }}");
-        code.replace_range(end..=end, &body);
-        code.insert(start, '_');
-    }
-    Ok(code)
 }
 
 fn client_messages(descriptors: &FileDescriptorSet) -> impl Iterator<Item = &DescriptorProto> {
@@ -112,15 +89,29 @@ fn with_json(mut builder: Builder, message: &DescriptorProto) -> Builder {
             .message_attribute(&path, "#[derive(serde::Serialize, serde::Deserialize)]")
             .message_attribute(&path, "#[serde(default, deny_unknown_fields)]");
     }
-    for field in message.field.iter().filter(|field| field.r#type() == Type::Enum) {
-        let name = rust_path(field.type_name());
-        let attribute = format!(
-            "#[serde(serialize_with = \"crate::json::write_enum::<{name}, _>\", \
-             deserialize_with = \"crate::json::read_enum::<{name}, _>\")]"
-        );
-        builder = builder.field_attribute(format!("{path}.{}", field.name()), attribute);
+    // A message with a oneof is never read.
+    for field in message.field.iter().filter(|_| oneof.is_none()) {
+        builder = builder.field_attribute(format!("{path}.{}", field.name()), json_attribute(field));
     }
     builder
+}
+
+/// Returns the attribute that selects the functions in `json.rs` for a field.
+fn json_attribute(field: &FieldDescriptorProto) -> String {
+    let reader = match field.r#type() {
+        Type::Enum => {
+            let name = rust_path(field.type_name());
+            return format!(
+                "#[serde(serialize_with = \"crate::json::write_enum::<{name}, _>\", \
+                 deserialize_with = \"crate::json::read_enum::<{name}, _>\")]"
+            );
+        }
+        _ if field.label() == Label::Repeated => "read_or_default",
+        Type::Uint32 | Type::Uint64 | Type::Fixed64 if field.proto3_optional() => "read_optional_number",
+        Type::Uint32 | Type::Uint64 | Type::Fixed64 => "read_number",
+        _ => "read_or_default",
+    };
+    format!("#[serde(deserialize_with = \"crate::json::{reader}\")]")
 }
 
 /// Returns `lock_event::Kind` for `.palisade.v1.LockEvent.Kind`.

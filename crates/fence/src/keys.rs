@@ -17,8 +17,6 @@ use sha2::{Digest, Sha256};
 
 pub use self::refresh::{AGE_MAX, KeyRefresh, PAUSE, RefreshTiming};
 
-pub use crate::aliases::keys::*;
-
 /// Maximum size of a JWKS document in bytes.
 pub const DOCUMENT_BYTES_MAX: usize = 64 * 1_024;
 /// Maximum number of keys in a document, including those of other types.
@@ -30,6 +28,7 @@ pub struct KeySet(BTreeMap<KeyId, VerifyingKey>);
 
 /// The reason why a JWKS document or a key was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum KeyError {
     /// The document is longer than [`DOCUMENT_BYTES_MAX`].
     #[error("the key document has {0} bytes, but the maximum is {DOCUMENT_BYTES_MAX}")]

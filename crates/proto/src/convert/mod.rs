@@ -13,9 +13,7 @@
 pub mod access;
 pub mod admin;
 pub mod backup;
-mod backup_jobs;
 mod bad_argument;
-mod batch;
 pub mod common;
 pub mod error;
 pub mod expected;
@@ -30,5 +28,3 @@ pub mod view;
 pub mod watch;
 
 pub use self::error::{BadArgument, ErrorName, error_code};
-
-pub use crate::aliases::convert::*;

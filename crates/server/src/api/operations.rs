@@ -40,9 +40,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::authenticate::{authenticated, grpc_caller};
 use super::http::json;
 use super::input::Input;
-use super::table::{
-    ApiMethod, HttpOperation, LeaderRequest, json_request, leader_request, operations, reply,
-};
+use super::table::{ApiMethod, HttpOperation, LeaderRequest, leader_request, operations, reply};
 use super::{Api, batch, observe, poll, simple, stream};
 use crate::coordinator::Call;
 use crate::coordinator::operation::{Limit, Load, Operation, WhileStalled};
@@ -63,10 +61,6 @@ operations! {
         open_session: OpenSession(call, m: OpenSessionRequest) -> OpenSessionResponse {
             access: To(Verb::Acquire, NewSession), load: NewWork, limit: Calls, stalled: Refused, large_read: false, frequent: true,
             run: call.open_session(m),
-        }
-        reopen_session: ReopenSession(call, m: OpenSessionRequest) {
-            access: To(Verb::Acquire, NewSession), load: NewWork, limit: Calls, stalled: Refused, large_read: false,
-            run: call.reopen_session(m),
         }
         keep_alive: KeepAlive(call, m: KeepAliveRequest) -> KeepAliveResponse {
             access: Session(&m.key), load: Always, limit: Keepalives, stalled: Accepted, large_read: false, frequent: true,
@@ -269,7 +263,7 @@ operations! {
             run: simple::renew(api, caller, m),
         }
         // The leader checks the rights for each request in the batch.
-        batch: Batch(api, caller, m: BatchRequest | JsonBatchRequest) -> BatchResponse {
+        batch: Batch(api, caller, m: BatchRequest) -> BatchResponse {
             access: Session(&m.key), counted: Release, frequent: true,
             run: batch::batch(api, caller, m),
         }
@@ -282,7 +276,7 @@ operations! {
             access: Anyone, counted: Poll, frequent: false,
             run: observe::observe_holders(api, caller, m),
         }
-        check: Check(api, caller, m: CheckRequest | HttpCheckRequest) -> CheckResponse {
+        check: Check(api, caller, m: CheckRequest) -> CheckResponse {
             access: To(Observe, Unsigned(&m.items)), counted: Call, frequent: true,
             run: api.check_sequencers(caller, m),
         }

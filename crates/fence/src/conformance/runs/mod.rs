@@ -24,8 +24,6 @@ use super::{SigningCluster, Subject};
 use crate::error::FenceError;
 use crate::fence::Scope;
 
-pub use crate::aliases::runs::*;
-
 /// Number of consecutive runs that use the same resource. Each run ends by reading all lines, so the resource must stay small.
 const RUNS_PER_SUBJECT: u64 = 20;
 const HOLDERS: usize = 3;
@@ -38,6 +36,7 @@ const LOCK: &str = "runs/one";
 
 /// The results of the runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct RunStats {
     /// Number of completed runs.
     pub runs: u64,
@@ -59,6 +58,7 @@ pub struct RunStats {
 
 /// Says whether the holders of a run use the fence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Path {
     /// Each claim and write is checked.
     Fenced,

@@ -18,19 +18,18 @@ use tokio::time::Instant;
 
 pub(crate) use self::limits::RELEASES_BYTES_MAX;
 pub(super) use self::limits::read_body;
-use self::request::{Batch, Sent};
+use self::request::Sent;
+use super::Api;
 use super::call::OpenedLease;
 use super::internal::{InternalStream, OnNewLeader, RESPONSE_WAIT};
-use super::{Api, poll};
 use crate::coordinator::operation::Limit;
 use crate::{error, stream};
 
 pub(super) async fn batch(
     api: &Api,
     caller: &Caller,
-    request: impl Into<Batch>,
+    mut batch: v1::BatchRequest,
 ) -> Result<v1::BatchResponse, v1::Error> {
-    let mut batch: Batch = request.into();
     request::check(&batch)?;
     let failed = limits::admit(api, caller, &mut batch)?;
     let mut response = v1::BatchResponse { failed, ..v1::BatchResponse::default() };
@@ -69,17 +68,9 @@ async fn send(
 }
 
 /// Opens the session or renews it.
-async fn open(api: &Api, caller: &Caller, request: &Batch) -> Result<OpenedLease, v1::Error> {
-    let key = &request.key;
-    let open =
-        v1::OpenSessionRequest { key: key.clone(), ttl_ms: request.ttl_ms, client: request.client.clone() };
-    let opened = api.open_or_renew(caller, open).await?;
-    if !api.router.leader().is_self {
-        // An older leader would grant the locks, but the client couldn't renew them.
-        let poll = v1::PollRequest { key: key.clone(), after: u64::MAX, wait_ms: 1, ..Default::default() };
-        poll::ask_leader(api, caller, poll).await?;
-    }
-    Ok(opened)
+async fn open(api: &Api, caller: &Caller, request: &v1::BatchRequest) -> Result<OpenedLease, v1::Error> {
+    let (key, client) = (request.key.clone(), request.client.clone());
+    api.open_or_renew(caller, v1::OpenSessionRequest { key, ttl_ms: request.ttl_ms, client }).await
 }
 
 /// Sends the requests to the leader as one frame, and waits for all their results. The tag of each is its position.

@@ -4,7 +4,6 @@ package palisade
 
 import (
 	"bytes"
-	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -12,7 +11,6 @@ import (
 	"os"
 	"regexp"
 	"strings"
-	"unicode/utf16"
 	"unicode/utf8"
 )
 
@@ -23,7 +21,7 @@ var (
 	trailingCommaPattern = regexp.MustCompile(`,\s*[\]}]`)
 )
 
-// readText reads a small file in UTF-8 or UTF-16, and returns it in UTF-8 without a byte order mark.
+// readText reads a small file in UTF-8, and returns it without its byte order mark.
 func readText(path string) ([]byte, error) {
 	file, err := os.Open(path)
 	if err != nil {
@@ -37,27 +35,11 @@ func readText(path string) ([]byte, error) {
 	if len(content) > textBytesMax {
 		return nil, fmt.Errorf("%s is larger than %d MiB; check its path", path, textBytesMax>>20)
 	}
-	if order := utf16Order(content); order != nil {
-		units := make([]uint16, len(content)/2)
-		for i := range units {
-			units[i] = order.Uint16(content[2*i:])
-		}
-		content = []byte(string(utf16.Decode(units)))
+	// Without a byte order mark, UTF-16 can be valid UTF-8 in which every other character is NUL.
+	if !utf8.Valid(content) || bytes.IndexByte(content, 0) >= 0 {
+		return nil, fmt.Errorf("%s is not UTF-8 text; save it as UTF-8 (Windows PowerShell writes UTF-16 by default)", path)
 	}
 	return bytes.TrimPrefix(content, []byte("\ufeff")), nil
-}
-
-// utf16Order returns the byte order of a text that begins with a byte order mark or an ASCII character in UTF-16, or else nil.
-func utf16Order(content []byte) binary.ByteOrder {
-	if len(content) == 0 || len(content)%2 != 0 {
-		return nil
-	}
-	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
-		if first := order.Uint16(content); first == 0xfeff || first > 0 && first < utf8.RuneSelf {
-			return order
-		}
-	}
-	return nil
 }
 
 // parseContext decodes the only JSON object in text.

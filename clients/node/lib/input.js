@@ -1,13 +1,13 @@
 // @ts-check
 // Reads files and addresses as people save and type them (docs/reference/input.md).
 
-import { Buffer } from "node:buffer";
+import { Buffer, isUtf8 } from "node:buffer";
 import { closeSync, openSync, readSync } from "node:fs";
 
 export const TEXT_BYTES_MAX = 4 << 20;
 const ENDPOINT = /^([\w.-]+|\[[0-9a-fA-F:.]+\]):\d{1,5}$/;
 
-/** Reads a small file in UTF-8 or UTF-16, without its byte order mark. @param {string} path */
+/** Reads a small file in UTF-8, without its byte order mark. @param {string} path */
 export function readText(path) {
   /** @type {Buffer[]} */
   const chunks = [];
@@ -22,18 +22,12 @@ export function readText(path) {
   } finally {
     closeSync(file);
   }
-  return decode(Buffer.concat(chunks)).replace(/^\ufeff/, "");
-}
-
-/** A text is UTF-16 if it begins with a byte order mark or an ASCII character in that encoding. @param {Buffer} bytes */
-function decode(bytes) {
-  /** @param {number} unit */
-  const isStart = (unit) => unit === 0xfeff || (unit > 0 && unit < 0x80);
-  if (bytes.length > 0 && bytes.length % 2 === 0) {
-    if (isStart(bytes.readUInt16LE())) return bytes.toString("utf16le");
-    if (isStart(bytes.readUInt16BE())) return bytes.swap16().toString("utf16le");
+  const bytes = Buffer.concat(chunks);
+  // Without a byte order mark, UTF-16 can be valid UTF-8 in which every other character is NUL.
+  if (!isUtf8(bytes) || bytes.includes(0)) {
+    throw new Error(`${path} is not UTF-8 text; save it as UTF-8 (Windows PowerShell writes UTF-16 by default)`);
   }
-  return bytes.toString();
+  return bytes.toString().replace(/^\ufeff/, "");
 }
 
 /** @param {string} text @returns {unknown} */

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from ._errors import PalisadeError
-from ._input import certificates_of, check_for_openssl, parse_context, parse_endpoints, read_text
+from ._input import certificates_of, parse_context, parse_endpoints, read_text
 from ._sockets import new_tls
 
 TEXT_FIELDS = ("authority", "server_name", "token", "token_file", "certificate_file", "key_file")
@@ -34,8 +34,9 @@ class Context:
             return None
         tls = new_tls(certificates_of(self.authority))
         if self.certificate_file and self.key_file:
-            check_for_openssl(self.certificate_file)
-            check_for_openssl(self.key_file)
+            # OpenSSL reads these files by itself, but has no size limit and doesn't explain a wrong encoding.
+            read_text(self.certificate_file)
+            read_text(self.key_file)
             # Without a password, OpenSSL would ask at the terminal if the key is encrypted.
             tls.load_cert_chain(self.certificate_file, self.key_file, password="")
         return tls

@@ -1,5 +1,6 @@
 """Reads files and addresses as people save and type them (docs/reference/input.md)."""
 
+import contextlib
 import json
 import re
 from collections.abc import Sequence
@@ -10,21 +11,16 @@ TEXT_BYTES_MAX = 4 << 20
 
 
 def read_text(path: Path) -> str:
-    """Reads a small file in UTF-8 or UTF-16, without its byte order mark."""
+    """Reads a small file in UTF-8, without its byte order mark."""
     with path.open("rb") as file:
         content = file.read(TEXT_BYTES_MAX + 1)
     if len(content) > TEXT_BYTES_MAX:
         raise ValueError(f"{path} is larger than {TEXT_BYTES_MAX >> 20} MiB; check its path")
-    try:
-        return content.decode(json.detect_encoding(content))
-    except UnicodeDecodeError:
-        raise ValueError(f"{path} is not text in UTF-8 or UTF-16") from None
-
-
-def check_for_openssl(path: Path) -> None:
-    """Checks a PEM file that OpenSSL will read by itself."""
-    if "-----BEGIN" in read_text(path) and b"-----BEGIN" not in path.read_bytes():
-        raise ValueError(f"{path} is UTF-16; save it as UTF-8")
+    # Without a byte order mark, UTF-16 can be valid UTF-8 in which every other character is NUL.
+    if b"\0" not in content:
+        with contextlib.suppress(UnicodeDecodeError):
+            return content.decode("utf-8-sig")
+    raise ValueError(f"{path} is not UTF-8 text; save it as UTF-8 (Windows PowerShell writes UTF-16 by default)")
 
 
 def parse_context(text: str) -> Any:

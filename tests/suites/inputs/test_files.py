@@ -57,12 +57,20 @@ def test_key_and_context_go_through_pipes(palisade, cluster):
     assert not os.listdir()
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_key_from_an_editor_is_the_same_key(palisade, cluster, encoding):
     shutil.copy(cluster.key, "saved.key")
     Path("saved.key").write_text(cluster.key.read_text(), encoding, newline="\r\n")
     palisade("context", "new", "./new.json", "--key", "saved.key", "--endpoints", cluster.endpoints[0])
     palisade("--context", "./new.json", "status")
+
+
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-32", "latin-1"])
+def test_key_in_another_encoding_is_refused(palisade, cluster, encoding):
+    shutil.copy(cluster.key, "saved.key")
+    Path("saved.key").write_text(cluster.key.read_text() + "\u00a0" * (encoding == "latin-1"), encoding)
+    message = palisade("context", "new", "-", "--key", "saved.key", "--endpoints", cluster.endpoints[0], code=2).stderr
+    assert "saved.key" in message and "UTF-8" in message and "UTF-16" in message
 
 
 @pytest.mark.parametrize("file", ["authority-with-key.pem", "authority-bom.pem"])

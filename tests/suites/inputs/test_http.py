@@ -18,8 +18,12 @@ lock = "held"
 
 
 def post(cluster, name):
+    return post_bytes(cluster, (REPOSITORY / f"tests/inputs/lock-{name}.json").read_bytes())
+
+
+def post_bytes(cluster, body):
     with contextlib.closing(cluster.connect(0)) as connection:
-        connection.request("POST", "/v1/lock", (REPOSITORY / f"tests/inputs/lock-{name}.json").read_bytes(), cluster.headers())
+        connection.request("POST", "/v1/lock", body, cluster.headers())
         response = connection.getresponse()
         return response.status, json.load(response)
 
@@ -29,6 +33,12 @@ def test_body_is_accepted(name):
     with Cluster() as cluster:
         status, grant = post(cluster, name)
         assert status == 200 and grant["token"] > 0, grant
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le"])
+def test_body_in_utf_16_is_refused(cluster, encoding):
+    status, problem = post_bytes(cluster, json.dumps({"key": "e" * 32, "lock": "utf-16"}).encode(encoding))
+    assert status == 400 and "UTF-8" in problem["detail"], problem
 
 
 def test_error_names_the_field(cluster):

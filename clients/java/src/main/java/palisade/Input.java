@@ -1,12 +1,11 @@
 package palisade;
 
-import static java.nio.charset.StandardCharsets.UTF_16BE;
-import static java.nio.charset.StandardCharsets.UTF_16LE;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.io.IOException;
 import java.io.InputStream;
-import java.nio.charset.Charset;
+import java.nio.ByteBuffer;
+import java.nio.charset.CharacterCodingException;
 import java.nio.file.Files;
 import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
@@ -24,15 +23,21 @@ final class Input {
 
     private Input() {}
 
-    /** Reads a small file in UTF-8 or UTF-16, without its byte order mark. */
+    /** Reads a small file in UTF-8, without its byte order mark. */
     static String readText(Path file) {
         try (InputStream input = Files.newInputStream(file)) {
             byte[] bytes = input.readNBytes(TEXT_BYTES_MAX + 1);
             if (bytes.length > TEXT_BYTES_MAX) {
                 throw Context.invalid(file + " is larger than " + (TEXT_BYTES_MAX >> 20) + " MiB; check its path");
             }
-            String text = new String(bytes, charsetOf(bytes));
+            String text = UTF_8.newDecoder().decode(ByteBuffer.wrap(bytes)).toString();
+            // Without a byte order mark, UTF-16 can be valid UTF-8 in which every other character is NUL.
+            if (text.indexOf(0) >= 0) {
+                throw new CharacterCodingException();
+            }
             return text.indexOf(BYTE_ORDER_MARK) == 0 ? text.substring(1) : text;
+        } catch (CharacterCodingException error) {
+            throw Context.invalid(file + " is not UTF-8 text; save it as UTF-8 (Windows PowerShell writes UTF-16 by default)");
         } catch (NoSuchFileException error) {
             throw Context.invalid("could not read " + file + ": the file does not exist");
         } catch (IOException error) {
@@ -72,16 +77,5 @@ final class Input {
                     + "\"; TLS needs a context with an `authority`, so name one, or remove https://");
         }
         return Endpoint.parse(item.replaceAll("(?i)^https?://|(?<!/)/+$", ""));
-    }
-
-    /** A text is UTF-16 if it begins with a byte order mark or an ASCII character in that encoding. */
-    private static Charset charsetOf(byte[] bytes) {
-        for (Charset charset : List.of(UTF_16LE, UTF_16BE)) {
-            char first = bytes.length < 2 ? 0 : new String(bytes, 0, 2, charset).charAt(0);
-            if (first == BYTE_ORDER_MARK || first > 0 && first < 0x80) {
-                return charset;
-            }
-        }
-        return UTF_8;
     }
 }

@@ -9,10 +9,12 @@ export const fakeDns = { address: "127.0.0.1", isSilent: false, blocksQueries: f
 
 const server = dgram.createSocket("udp4").unref();
 server.on("message", (query, { address, port }) => {
+  // This bit turns the query into a response without addresses.
+  query[2] |= 0x80;
   if (!fakeDns.isSilent && !fakeDns.blocksQueries) server.send(query, port, address);
 });
 await once(server.bind(0, "127.0.0.1"), "listening");
-dns.Resolver.prototype.getServers = () => [`127.0.0.1:${server.address().port}`];
+dns.promises.Resolver.prototype.getServers = () => [`127.0.0.1:${server.address().port}`];
 
 const { lookup } = dns;
 dns.lookup = (host, options, done) => {

@@ -5,7 +5,6 @@ package palisade
 import (
 	"context"
 	"crypto/rand"
-	"crypto/sha256"
 	"fmt"
 	"log"
 	"strings"
@@ -124,7 +123,7 @@ func protectInMySQL(ctx context.Context, db Execer, tables []string, cluster, lo
 	return nil
 }
 
-// A trigger of MySQL has the same name and body in all clients.
+// A trigger of MySQL has the same body, and the same form of name, in all clients.
 type trigger struct{ table, event, cluster, lock string }
 
 // set creates the new trigger before it drops earlier ones. Otherwise a stale write could pass in between.
@@ -156,17 +155,10 @@ func (t trigger) find(ctx context.Context, db Execer, condition string) ([]strin
 
 func (t trigger) create(ctx context.Context, db Execer) error {
 	const format = "CREATE TRIGGER palisade_%s_%x BEFORE %[1]s ON `%[3]s` FOR EACH ROW CALL palisade_require('%s', %s)"
-	suffix := sha256.Sum256([]byte(t.table))
-	attempt := func() error {
-		return execAll(ctx, db, fmt.Sprintf(format, t.event, suffix[:8], strings.ReplaceAll(t.table, "`", "``"), t.cluster, mysql.literal(t.lock)))
-	}
-	const triggerExists = "1359"
-	if err := attempt(); err == nil || !strings.Contains(err.Error(), triggerExists) {
-		return err
-	}
-	// The name belongs to the trigger for another lock, or to a table that has been renamed.
+	// Trigger names are unique in a database, and a renamed table keeps its triggers. So the name can't depend on the table.
+	var suffix [8]byte
 	if _, err := rand.Read(suffix[:]); err != nil {
 		return err
 	}
-	return attempt()
+	return execAll(ctx, db, fmt.Sprintf(format, t.event, suffix, strings.ReplaceAll(t.table, "`", "``"), t.cluster, mysql.literal(t.lock)))
 }

@@ -1,14 +1,12 @@
 // @ts-check
-// Gives tables of MySQL the triggers that refuse a write without a current token. All clients use the same names and bodies.
+// Gives tables of MySQL the triggers that refuse a write without a current token. All clients use the same form for them.
 
-import { createHash, randomBytes } from "node:crypto";
+import { randomBytes } from "node:crypto";
 import { badArgument } from "../errors.js";
 import { hex, send } from "./mysql-link.js";
 
 /** @import { MysqlConnection } from "./drivers.d.ts" */
 /** @typedef {{ table: string, event: string, cluster: string, lock: string }} Trigger */
-
-const TRIGGER_EXISTS = 1359;
 
 /** @param {MysqlConnection} connection @param {import("./fence.js").Protection} protection */
 export async function protect(connection, { tables, cluster, patterns, roles }) {
@@ -52,11 +50,6 @@ async function triggersOf(connection, { table, event }) {
 async function createTrigger(connection, { table, event, cluster, lock }) {
   const body = `CALL palisade_require('${cluster}', _utf8mb4 ${hex(lock)})`;
   const definition = `BEFORE ${event} ON \`${table.replaceAll("`", "``")}\` FOR EACH ROW ${body}`;
-  /** @param {string} suffix */
-  const create = (suffix) => send(connection, `CREATE TRIGGER palisade_${event}_${suffix} ${definition}`);
-  await create(createHash("sha256").update(table).digest("hex").slice(0, 16)).catch((error) => {
-    if (error.errno !== TRIGGER_EXISTS) throw error;
-    // The name belongs to the trigger for another lock, or to a table that has been renamed.
-    return create(randomBytes(8).toString("hex"));
-  });
+  // Trigger names are unique in a database, and a renamed table keeps its triggers. So the name can't depend on the table.
+  await send(connection, `CREATE TRIGGER palisade_${event}_${randomBytes(8).toString("hex")} ${definition}`);
 }

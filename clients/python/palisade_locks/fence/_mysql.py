@@ -2,7 +2,6 @@
 
 import contextlib
 import functools
-import hashlib
 import re
 import secrets
 import warnings
@@ -24,7 +23,6 @@ from ._store_errors import _contended, _malformed, _no_claim, _no_marks, _no_sha
 # The number of the warning in mysql.sql.
 MISSING_TRIGGERS = 30100
 MISSING_PROCEDURE = 1305
-TRIGGER_EXISTS = 1359
 DEADLOCK = 1213
 TRANSACTION_IS_OPEN = 1568
 # The bit of the server's status.
@@ -303,14 +301,8 @@ def _triggers_of(cursor: Any, table: str, event: str) -> dict[str, str]:
 
 def _create_trigger(cursor: Any, table: str, event: str, body: str) -> None:
     definition = f"BEFORE {event} ON `{table.replace('`', '``')}` FOR EACH ROW {body}"
-    try:
-        # Earlier releases look for this name. A name has at most 64 characters.
-        cursor.execute(f"CREATE TRIGGER palisade_{event}_{hashlib.sha256(table.encode()).hexdigest()[:16]} {definition}")
-    except Exception as error:
-        if error.args[:1] != (TRIGGER_EXISTS,):
-            raise
-        # The name belongs to the trigger for another lock, or to a table that has been renamed.
-        cursor.execute(f"CREATE TRIGGER palisade_{event}_{secrets.token_hex(8)} {definition}")
+    # Trigger names are unique in a database, and a renamed table keeps its triggers. So the name can't depend on the table.
+    cursor.execute(f"CREATE TRIGGER palisade_{event}_{secrets.token_hex(8)} {definition}")
 
 
 def _call_with(cursor: Any, procedure: str, cluster: str, held: Held | Sequencer) -> None:

@@ -1,9 +1,5 @@
 package palisade;
 
-import static java.nio.charset.StandardCharsets.UTF_8;
-
-import java.security.MessageDigest;
-import java.security.NoSuchAlgorithmException;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.HexFormat;
@@ -12,9 +8,8 @@ import java.util.Optional;
 import java.util.TreeMap;
 import java.util.concurrent.ThreadLocalRandom;
 
-/** The trigger that protects a table against one kind of write. It has the same name and body in all clients. */
+/** The trigger that protects a table against one kind of write. All clients use the same body and the same form of name. */
 record MysqlTrigger(Connection db, String table, String event) {
-    private static final int TRIGGER_EXISTS = 1359;
     private static final String LIST = "SELECT CAST(trigger_name AS char), CAST(action_statement AS char) "
             + "FROM information_schema.triggers WHERE event_object_schema = database() AND event_object_table = ?";
 
@@ -51,24 +46,8 @@ record MysqlTrigger(Connection db, String table, String event) {
     }
 
     private void create(String body) throws SQLException {
-        String start = "CREATE TRIGGER palisade_" + event + "_";
-        String definition = " BEFORE " + event + " ON `" + table.replace("`", "``") + "` FOR EACH ROW " + body;
-        try {
-            Store.execute(db, start + hashTable() + definition);
-        } catch (SQLException error) {
-            if (error.getErrorCode() != TRIGGER_EXISTS) {
-                throw error;
-            }
-            // The name belongs to the trigger for another lock, or to a table that has been renamed.
-            Store.execute(db, start + HexFormat.of().toHexDigits(ThreadLocalRandom.current().nextLong()) + definition);
-        }
-    }
-
-    private String hashTable() {
-        try {
-            return HexFormat.of().formatHex(MessageDigest.getInstance("SHA-256").digest(table.getBytes(UTF_8)), 0, 8);
-        } catch (NoSuchAlgorithmException impossible) {
-            throw new IllegalStateException(impossible);
-        }
+        // Trigger names are unique in a database, and a renamed table keeps its triggers. So the name can't depend on the table.
+        String name = "palisade_" + event + "_" + HexFormat.of().toHexDigits(ThreadLocalRandom.current().nextLong());
+        Store.execute(db, "CREATE TRIGGER " + name + " BEFORE " + event + " ON `" + table.replace("`", "``") + "` FOR EACH ROW " + body);
     }
 }

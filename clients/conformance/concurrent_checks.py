@@ -107,8 +107,7 @@ def concurrent_checks_share_requests(test):
     assert all(call.result()["current"] for call in calls[:50] + calls[-50:])
     assert max(map(len, batches)) >= 10, [len(batch) for batch in batches]
     for item in (item for batch in batches for item in batch):
-        # Without a capacity, a node before 0.2.0 would accept the batch, but compare only the lock.
-        assert item.pop("capacity") > 0 and item == request, item
+        assert item == request, item
 
 
 @scenario

@@ -246,10 +246,10 @@ def invalid_lock_set_takes_no_lock(test):
 
 
 @scenario
-def lock_set_asks_for_an_upgrade_of_older_nodes(test):
+def refused_lock_set_fails_alone(test):
     proxy, actor = actor_behind_a_proxy(test)
-    problem = json.dumps({"title": "BAD_ARGUMENT", "detail": "unknown field `locks`"})
+    problem = json.dumps({"title": "BAD_ARGUMENT", "detail": "the request has too many locks"})
     proxy.refusal = lambda connection: (400, problem) if '"locks"' in json.dumps(connection.fields) else None
     before, refused, after = actor.lock(f"{test.name}/before"), actor.lock_all(names_of(test)), actor.lock(f"{test.name}/after")
-    assert "upgrade" in refused.fails_with("UNKNOWN_CALL").lower()
+    assert "too many locks" in refused.fails_with("BAD_ARGUMENT")
     assert before.token != after.token

@@ -1,7 +1,6 @@
 """Checks observers, which follow the holder of a lock."""
 
 import itertools
-import json
 import statistics
 import time
 
@@ -163,11 +162,3 @@ def refused_observer_ends_no_other(test):
     wait_for_holder(observer, test.actor().hold(test.name).token)
     test.cluster.call("revoke_principal", principal="follower")
     observer.fails_with("UNAUTHENTICATED")
-
-
-@scenario
-def observer_asks_for_an_upgrade_of_older_nodes(test):
-    proxy, actor = actor_behind_a_proxy(test)
-    problem = json.dumps({"title": "UNKNOWN_CALL", "detail": "there is no POST /v1/observe_holders"})
-    proxy.refusal = lambda connection: (404, problem)
-    assert "upgrade" in actor.observe(test.name).fails_with().lower()

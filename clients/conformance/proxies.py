@@ -186,13 +186,6 @@ def release_that_failed_is_sent_again(test):
 
 
 @scenario
-def nodes_that_are_too_old_are_named(test):
-    proxy, actor = actor_behind_a_proxy(test)
-    proxy.refusal = lambda connection: (404, json.dumps({"title": "UNKNOWN_CALL", "detail": f"there is no {connection.path}"}))
-    assert "upgrade the nodes first" in actor.lock(test.name).fails_with("UNKNOWN_CALL")
-
-
-@scenario
 def holder_and_waiter_survive_dropped_connections(test):
     relay = Relay(test.cluster.endpoints[:1])
     context = test.cluster.write_context(endpoints=relay.endpoints)

@@ -118,10 +118,7 @@ func (s *session) writeLocked(batch requests) []byte {
 	for _, a := range batch.acquires {
 		body = append(append(appendItem(body, a.number), ','), a.request[1:]...)
 	}
-	// Older nodes refuse this field.
-	if len(batch.starts) > 0 {
-		body = append(body, `],"start":[`...)
-	}
+	body = append(body, `],"start":[`...)
 	for _, a := range batch.starts {
 		body = append(appendToken(appendItem(body, a.number), a), '}')
 	}

@@ -59,10 +59,6 @@ func (c *Client) Check(ctx context.Context, sequencer, lock string, expectations
 		expectation(request)
 	}
 	if isBatchable(request) {
-		// Nodes before 0.2.0 would ignore the expectations in a batch. They refuse this field, which accepts every slot.
-		if request["capacity"] == nil {
-			request["capacity"] = math.MaxInt32
-		}
 		return c.checks.check(ctx, toJSON(request))
 	}
 	reply, err := c.callLimited(ctx, "check_sequencer", request)

@@ -78,11 +78,6 @@ func unreachable(format string, values ...any) *Error {
 	return &Error{Name: unavailable, Detail: fmt.Sprintf(format, values...), Advice: advice}
 }
 
-// needsNewerNodes takes what the nodes can't do, such as "observe orders".
-func needsNewerNodes(action string) *Error {
-	return &Error{Name: "UNKNOWN_CALL", Detail: "the nodes are too old to " + action, Advice: "Upgrade all nodes to 0.5.0 or later."}
-}
-
 func badContext(format string, values ...any) error {
 	const advice = "`palisade context` lists your contexts."
 	return &Error{Name: "BAD_CONTEXT", Detail: fmt.Sprintf(format, values...), Advice: advice}

@@ -37,8 +37,6 @@ type LeaseTransport struct {
 	lease     lease
 	ttl       time.Duration
 	checked   instant
-	// isForeign says that the latest Lease had a holder, and that the node didn't confirm it as this process.
-	isForeign bool
 	// ended says why the hold has ended, or is nil.
 	ended error
 }
@@ -109,9 +107,6 @@ func (t *LeaseTransport) RoundTrip(request *http.Request) (*http.Response, error
 	if err := t.Err(); err != nil {
 		return nil, err
 	}
-	if t.wouldWriteForeignHold(request) {
-		return conflict(request), nil
-	}
 	limits, token := limits{hedgeDelay: renewHedgeDelay(t.client.ttl), timeout: callTimeout}, t.Token()
 	reply, failure := t.client.cluster.hedge(request.Context(), limits, func(ctx context.Context, to *route) (*response, *Error) {
 		header := http.Header{}
@@ -141,26 +136,6 @@ func (t *LeaseTransport) RoundTrip(request *http.Request) (*http.Response, error
 	return &result, nil
 }
 
-// wouldWriteForeignHold protects against nodes of the release b73de67. They ignore the ID of the process, and would renew the
-// hold of a predecessor with the same identity.
-func (t *LeaseTransport) wouldWriteForeignHold(request *http.Request) bool {
-	t.mutex.Lock()
-	defer t.mutex.Unlock()
-	return request.Method == http.MethodPut && t.token == 0 && t.isForeign
-}
-
-func conflict(request *http.Request) *http.Response {
-	const status = `{"apiVersion": "v1", "kind": "Status", "status": "Failure", "code": 409, "reason": "Conflict",
-		"message": "the Lease is held by another process"}`
-	return &http.Response{
-		Status:     "409 Conflict",
-		StatusCode: http.StatusConflict,
-		Header:     http.Header{"Content-Type": {"application/json"}},
-		Body:       io.NopCloser(bytes.NewReader([]byte(status))),
-		Request:    request,
-	}
-}
-
 func readBody(request *http.Request) ([]byte, error) {
 	if request.Body == nil {
 		return nil, nil
@@ -173,7 +148,6 @@ func readBody(request *http.Request) ([]byte, error) {
 type object struct {
 	Kind, Reason, Message string
 	Spec                  struct {
-		HolderIdentity       string
 		LeaseDurationSeconds int
 	}
 }
@@ -204,9 +178,6 @@ func (t *LeaseTransport) observe(request *http.Request, raw rawResponse) error {
 	}
 	var decoded object
 	_ = json.Unmarshal(raw.content, &decoded)
-	if request.Method == http.MethodGet && decoded.Kind == "Lease" {
-		t.isForeign = decoded.Spec.HolderIdentity != "" && raw.Header.Get("Palisade-Own") == ""
-	}
 	isUpdate := request.Method == http.MethodPut || request.Method == http.MethodPatch
 	token, _ := strconv.ParseInt(raw.Header.Get("Palisade-Token"), 10, 64)
 	switch {

@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -108,22 +107,6 @@ func TestProcessThatMissedItsGrantGetsItWithTheNextWrite(t *testing.T) {
 	expect(t, "it creates", before.send("POST"), 201)
 	after.send("GET")
 	expect(t, "it gets the token", after.send("PUT") == 200 && after.Token() == before.Token(), true)
-}
-
-func TestEarlierNodeCannotHandOutThePredecessorsToken(t *testing.T) {
-	// Like a node of b73de67, this one takes every write with the holder's identity for a renewal.
-	node := httptest.NewServer(http.HandlerFunc(func(response http.ResponseWriter, request *http.Request) {
-		if request.Method == http.MethodPut {
-			response.Header().Set("Palisade-Token", "7")
-			response.Header().Set("Palisade-Safe-Ms", "50000")
-		}
-		fmt.Fprint(response, `{"kind": "Lease", "metadata": {"resourceVersion": "7"}, "spec": {"holderIdentity": "pod-0"}}`)
-	}))
-	defer node.Close()
-	t.Setenv("PALISADE_CONTEXT", "")
-	replacement := newElector(t, Config{Endpoints: []string{node.Listener.Addr().String()}}, "pod-0", 60)
-	expect(t, "it reads", replacement.send("GET"), 200)
-	expect(t, "it is refused", replacement.send("PUT") == 409 && replacement.Token() == 0, true)
 }
 
 func TestLeaseIsLostWithoutRenewals(t *testing.T) {

@@ -4,8 +4,6 @@ package palisade
 
 import (
 	"context"
-	"errors"
-	"regexp"
 	"strings"
 )
 
@@ -22,7 +20,7 @@ func SharedLocks(names ...string) Option {
 }
 
 // LockAll waits until it gets all the locks at once, and holds none of them meanwhile. So two calls can't deadlock, whatever the
-// order of their names. It treats ctx like [Client.Lock], and needs nodes of version 0.5.0 or later.
+// order of their names. It treats ctx like [Client.Lock].
 //
 // The locks in names are exclusive, unless you pass [Shared]. [SharedLocks] adds shared ones. A request has 1 to 64 different
 // locks. [HoldMax], [LockDelay] and [Metadata] apply to all of them, and [Capacity] isn't allowed.
@@ -44,7 +42,7 @@ func (c *Client) acquireSet(ctx context.Context, request lockRequest, names []st
 	}
 	h, err := c.awaitHandle(ctx, request)
 	if err != nil {
-		return nil, explainOldNodes(err, request)
+		return nil, err
 	}
 	set := &LockSet{locks: make([]*Lock, len(request.Locks))}
 	for index := range set.locks {
@@ -113,17 +111,6 @@ func (r *lockRequest) encode() []byte {
 		*lockRequest
 		Lock string `json:"lock,omitempty"`
 	}{lockRequest: r})
-}
-
-// unknownLocksField matches both forms in which a node before 0.5.0 refuses a multi-lock request.
-var unknownLocksField = regexp.MustCompile("\"locks\" is unknown|unknown field `locks`")
-
-func explainOldNodes(err error, request lockRequest) error {
-	var failure *Error
-	if errors.As(err, &failure) && unknownLocksField.MatchString(failure.Detail) {
-		return needsNewerNodes("acquire " + request.describe() + " in one request")
-	}
-	return err
 }
 
 // Lock returns the lock with this name, or nil if the request didn't have it.

@@ -40,12 +40,6 @@ func TestInvalidLockSetFailsBeforeAnyRequest(t *testing.T) {
 	}
 }
 
-func TestRefusalOfAnOldNodeAsksForAnUpgrade(t *testing.T) {
-	request := lockRequest{Locks: []requestedLock{{Lock: "a"}, {Lock: "b"}}}
-	err := explainOldNodes(badArgument(`"locks" is unknown; did you mean "lock"?`), request)
-	expect(t, err.Error(), strings.Contains(err.Error(), "a, b in one request. Upgrade all nodes to 0.5.0"), true)
-}
-
 func TestUnlockingOneLockEndsItsSet(t *testing.T) {
 	client := connect(t)
 	set := holdAll(t, client)

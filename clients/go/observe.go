@@ -21,8 +21,7 @@ const observedLocksMax = 1000
 // there is none. As with [Client.Holder], use it to find a leader, and never to permit a write.
 //
 // report runs in the calling goroutine. If it is slow, it skips to the latest holder, and it never goes back to an older token.
-// Observe lasts through any outage. It returns ctx.Err() when ctx ends, or an [Error] if the cluster refuses it, for example
-// because the nodes are older than version 0.5.0.
+// Observe lasts through any outage. It returns ctx.Err() when ctx ends, or an [Error] if the cluster refuses it.
 func (c *Client) Observe(ctx context.Context, name string, report func(*Holder)) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -285,11 +284,7 @@ func (p *observerPoll) fail(call *observeCall, failure *Error) {
 		blamed = all
 	}
 	for _, o := range blamed {
-		if failure.Name == "UNKNOWN_CALL" {
-			p.endLocked(o, *needsNewerNodes("observe " + o.name))
-		} else {
-			p.endLocked(o, *failure)
-		}
+		p.endLocked(o, *failure)
 	}
 }
 

@@ -140,23 +140,13 @@ func (r *roster) target(shards *lockState) target {
 		return result
 	}
 	held := map[int64]int{}
-	free := r.count
 	for _, slot := range shards.Slots {
 		if len(slot.Held.Holders) > 0 {
 			held[slot.Held.Holders[0].Session]++
 		}
-		if len(slot.Held.Holders) > 0 || slot.LockDelay != nil {
-			free--
-		}
 	}
 	if given := r.shardsToGive(shards, shares, held); given > 0 {
 		result.kept = held[r.own.session] - given
-	}
-	// Members of the release b73de67 count dead seats, so they can leave a part of their share unused.
-	if r.own.isEstablished && free > 0 && len(shards.Queue) == 0 && len(shares) < len(r.seats) {
-		if wanted := held[r.own.session] + (free+len(shares)-1)/len(shares); wanted > result.wanted {
-			result.wanted = wanted
-		}
 	}
 	return result
 }

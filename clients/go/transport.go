@@ -61,7 +61,6 @@ type lockState struct {
 		Slot       int
 		Checkpoint string
 		Held       heldSlot
-		LockDelay  *struct{} `json:"lock_delay"`
 	}
 	Queue []struct{ Session int64 }
 }
@@ -221,9 +220,6 @@ func decode(endpoint string, status int, content []byte, sent instant) (*respons
 	}
 	failure := &Error{status: status, mayHaveArrived: status >= 500}
 	if status >= 400 && json.Unmarshal(content, failure) == nil && failure.Name != "" {
-		if failure.Name == "UNKNOWN_CALL" {
-			failure.Advice = "This client needs newer nodes, so upgrade the nodes first."
-		}
 		return nil, failure
 	}
 	if status == http.StatusRequestEntityTooLarge {

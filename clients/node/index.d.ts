@@ -58,10 +58,7 @@ export interface Client {
   /** Holds a lock until `work` has settled, and returns its result. Rejects with {@link LockLost} if the lock was lost. */
   withLock<T>(name: string, work: (lock: Lock) => T | PromiseLike<T>): Promise<T>;
   withLock<T>(name: string, options: LockOptions, work: (lock: Lock) => T | PromiseLike<T>): Promise<T>;
-  /**
-   * Waits for up to 64 locks, and gets all of them or none, so their order can't cause a deadlock.
-   * It needs nodes of version 0.5.0 or newer.
-   */
+  /** Waits for up to 64 locks, and gets all of them or none, so their order can't cause a deadlock. */
   lockAll(names: readonly string[], options?: LockSetOptions): Promise<LockSet>;
   /** Works like {@link withLock} for the locks of {@link lockAll}. */
   withLocks<T>(names: readonly string[], work: (locks: LockSet) => T | PromiseLike<T>): Promise<T>;
@@ -82,7 +79,7 @@ export interface Client {
   holder(name: string, options?: { signal?: AbortSignal | undefined }): Promise<Holder | null>;
   /**
    * Yields the current result of {@link holder}, and then each different one. A slow loop skips to the latest holder.
-   * It continues through any outage, and never goes back to an older token. It needs nodes of version 0.5.0 or newer.
+   * It continues through any outage, and never goes back to an older token.
    * `break` and `return()` end it at once, and `signal` makes it throw the signal's reason.
    * It keeps the process alive only while you wait for the next holder.
    */

@@ -34,8 +34,6 @@ export async function checkSequencer(calls, queue, sequencer, lock, options) {
     const { result } = await calls.call("check_sequencer", request, { signal, deadline: steadyNow() + CALL_TIMEOUT_MS });
     return resultOf(result);
   }
-  // Nodes before 0.2.0 would ignore the expectations in a batch. They refuse this field, which accepts every slot.
-  request.capacity ??= SLOTS_MAX;
   return resultOf(await queue.check(JSON.stringify(request), signal));
 }
 

@@ -30,19 +30,9 @@ export function isLoss(status, title) {
 }
 
 /** Returns the error for a problem document. */
-export function errorOf({ status, title, detail, advice }, operation = "") {
-  if (title === "UNKNOWN_CALL") advice = "This client needs newer nodes, so upgrade the nodes first.";
-  if (/unknown field `(hold_max_ms|start)`/.test(detail)) advice = "holdMax needs newer nodes, so upgrade the nodes first.";
-  if (/unknown field `locks`|"locks" is unknown/.test(detail)) {
-    return needsNewerNodes("grant several locks in one request");
-  }
-  if (title === "UNKNOWN_CALL" && operation === "observe_holders") return needsNewerNodes("support observers");
+export function errorOf({ status, title, detail, advice }) {
   const Kind = isLoss(status, title) ? LockLost : NOT_FREE.includes(title) ? LockTimeout : PalisadeError;
   return new Kind(title, detail, advice);
-}
-
-function needsNewerNodes(action) {
-  return new PalisadeError("UNKNOWN_CALL", `the nodes are too old to ${action}`, "Upgrade the nodes to 0.5.0 or newer.");
 }
 
 /** Each caller gets its own error, because frameworks add request details to it. */

@@ -118,8 +118,7 @@ export class Outbox {
       key,
       close,
       release: releases.map(({ number, releaseToken }) => ({ number, token: releaseToken })),
-      // Older nodes refuse this field even if it is empty.
-      start: starts.length > 0 ? starts.map(({ number, grant }) => ({ number, token: grant.token })) : undefined,
+      start: starts.map(({ number, grant }) => ({ number, token: grant.token })),
       first_incomplete: firstIncomplete?.number ?? nextNumber,
       ...(!poller.lease && !isOver && { ttl_ms: ttl, client: clientName }),
     };

@@ -11,7 +11,7 @@ export function decode(endpoint, status, text, operation) {
   const body = parse(text);
   if (status === 200 && isSuccess(body, operation)) return { body };
   if (status >= 400 && typeof body?.title === "string") {
-    const error = errorOf({ ...body, status }, operation);
+    const error = errorOf({ ...body, status });
     return { error, status, isFinal: status < 500 && status !== 429 && !isDenial(error), mayHaveArrived: status >= 500 };
   }
   if (status === 413) {

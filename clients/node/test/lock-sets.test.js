@@ -105,15 +105,6 @@ test("wrong arguments of a set fail before anything is sent", async () => {
   }
 });
 
-test("each refusal of older nodes asks for an upgrade", async (t) => {
-  const proxy = await startProxy(t);
-  for (const detail of ["unknown field `locks`", '"locks" is unknown; did you mean "lock"?']) {
-    proxy.intercept = ({ fields, socket }) =>
-      fields.acquire?.length > 0 && answer(socket, 400, { title: "BAD_ARGUMENT", detail });
-    await assert.rejects(proxy.connect().lockAll(["old/a", "old/b"]), /Upgrade the nodes to 0\.5\.0/);
-  }
-});
-
 test("a timeout names all locks", async () => {
   const lock = await client.lock("busy/b");
   await assert.rejects(client.lockAll(["busy/a", "busy/b"], { timeout: 100 }), {

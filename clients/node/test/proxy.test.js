@@ -67,15 +67,6 @@ test("a request that is far too large fails alone", async () => {
   await Promise.all([assert.rejects(huge, { code: "TOO_LARGE" }), direct.withLock("proxy/small", () => {})]);
 });
 
-test("nodes without holdMax fail only the call that has it", async (t) => {
-  const proxy = await startProxy(t);
-  const client = proxy.connect();
-  const refusal = { title: "BAD_ARGUMENT", detail: "unknown field `hold_max_ms`" };
-  proxy.intercept = ({ fields, socket }) => /hold_max_ms|start/.test(JSON.stringify(fields)) && answer(socket, 400, refusal);
-  const limited = client.lock("proxy/limited", { holdMax: 5_000 });
-  await Promise.all([assert.rejects(limited, /upgrade the nodes/), client.withLock("proxy/plain", () => {})]);
-});
-
 test("a holder call that waits for its turn can be aborted", async (t) => {
   const proxy = await startProxy(t);
   const client = proxy.connect();

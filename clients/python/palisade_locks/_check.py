@@ -79,8 +79,6 @@ class Checker:
             queue = self._queue = CheckQueue(current, self._link.nodes)
         if not is_batchable(named):
             return queue, Check(named, current.submit(self._check_alone(named)))
-        # Nodes before 0.2.0 would ignore the expectations in a batch. They refuse this field, which accepts every slot.
-        named.setdefault("capacity", SLOTS_MAX)
         return queue, queue.submit(named)
 
     async def _check_alone(self, request: Document) -> Document:

@@ -12,7 +12,7 @@ from ._errors import PalisadeError
 from ._http import Document
 from ._nodes import Call, Nodes
 from ._outcome import Outcome
-from ._response import UPGRADE_ADVICE, Response
+from ._response import Response
 from ._rules import poll_wait
 
 # The pause after an outdated response, so that a node that keeps sending them causes no busy loop.
@@ -131,8 +131,6 @@ class HolderPoll:
         if new:
             call.expect_prompt_response()
         response = await call.send()
-        if response.document.get("title") == "UNKNOWN_CALL":
-            raise PalisadeError("UNKNOWN_CALL", "these nodes cannot report changes of a lock's holder", UPGRADE_ADVICE)
         if response.action != "done":
             raise response.error()
         return response

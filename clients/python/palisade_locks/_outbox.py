@@ -149,11 +149,10 @@ class Outbox:
         fields: Document = {
             "key": session.key,
             "close": closes,
+            "start": [each.start() for each in batch.starts],
             "release": [{"number": each.number, "token": each.release_token} for each in batch.releases],
             "first_incomplete": self._first_incomplete(batch),
         }
-        if batch.starts:
-            fields["start"] = [each.start() for each in batch.starts]
         if not session.is_open and not session.is_over:
             fields |= {"ttl_ms": round(session.nodes.ttl * 1000), "client": session.client_name}
         items = ",".join([f'{{"number":{each.number},{each.json[1:]}' for each in batch.acquires])

@@ -126,10 +126,6 @@ class Roster:
             requests -= given
             if session == own.session and given:
                 target.kept = held[session] - given
-        # Members of the release b73de67 count dead seats, so they can leave a part of their share unused.
-        free = self._count - sum(bool(slot["held"] or slot["lock_delay"]) for slot in shards["slots"])
-        if own.is_established and free > 0 and not shards["queue"] and len(shares) < len(self._seats):
-            target.wanted = max(target.wanted, held[own.session] + math.ceil(free / len(shares)))
         return target
 
     def _live_requests(self, shards: Document, shares: dict[int, int], held: collections.Counter[int]) -> int:

@@ -3,7 +3,6 @@
 import contextlib
 import os
 import shutil
-import socket
 import subprocess
 import sys
 import sysconfig
@@ -22,10 +21,6 @@ START_SECONDS = 60
 STOP_SECONDS = 10
 # This command tells where its context is. It ends with its input, so the cluster also ends if the tests are killed.
 COMMAND = "import os, sys; os.symlink(os.environ['PALISADE_CONTEXT'], sys.argv[1]); sys.stdin.readline()"
-# Another process can take a port before the cluster does.
-ATTEMPTS = 10
-# `palisade dev` also uses the 21 ports above the first one.
-PORT_MAX = 65_514
 
 
 @dataclass(frozen=True)
@@ -58,31 +53,15 @@ def local_cluster() -> Iterator[LocalCluster]:
 def _cluster() -> Iterator[LocalCluster]:
     program = _find_program()
     with tempfile.TemporaryDirectory(prefix="palisade-") as folder:
-        log = Path(folder, "log")
-        for arguments, context in _attempts(log):
-            with _run([program, "dev", *arguments], log) as process:
-                deadline = monotonic() + START_SECONDS
-                while process.poll() is None and not context.exists() and monotonic() < deadline:
-                    time.sleep(0.02)
-                if context.exists():
-                    yield LocalCluster(context.resolve(), program)
-                    return
-                if process.poll() is None:
-                    break
+        log, context = Path(folder, "log"), Path(folder, "context.json")
+        with _run([program, "dev", "--", sys.executable, "-I", "-S", "-c", COMMAND, str(context)], log) as process:
+            deadline = monotonic() + START_SECONDS
+            while process.poll() is None and not context.exists() and monotonic() < deadline:
+                time.sleep(0.02)
+            if context.exists():
+                yield LocalCluster(context.resolve(), program)
+                return
         raise RuntimeError(f"`{program} dev` did not start:\n{log.read_text(errors='replace')}")
-
-
-def _attempts(log: Path) -> Iterator[tuple[list[str], Path]]:
-    """Yields arguments for `palisade dev`, and the path at which the context then appears."""
-    link = log.with_name("context.json")
-    yield ["--", sys.executable, "-I", "-S", "-c", COMMAND, str(link)], link
-    # Earlier releases of the program take no command.
-    if b"unexpected argument" not in log.read_bytes():
-        return
-    for _ in range(ATTEMPTS):
-        with socket.create_server(("127.0.0.1", 0)) as probe:
-            port = min(probe.getsockname()[1], PORT_MAX)
-        yield ["--port-base", str(port)], log.parent / "palisade/dev.json"
 
 
 @contextlib.contextmanager
@@ -95,10 +74,9 @@ def _run(command: list[str], log: Path) -> Iterator[subprocess.Popen[bytes]]:
         try:
             yield process
         finally:
-            if COMMAND in command:
-                # Closing the pipe isn't enough, because a forked child may have it too.
-                with contextlib.suppress(subprocess.TimeoutExpired):
-                    process.communicate(b"\n", STOP_SECONDS)
+            # Closing the pipe isn't enough, because a forked child may have it too.
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                process.communicate(b"\n", STOP_SECONDS)
             process.kill()
 
 

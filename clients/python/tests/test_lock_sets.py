@@ -9,8 +9,6 @@ from cluster import wait_until
 from support import HANG_SECONDS, break_lock, ended_hold, output_of, wait_for_release, warnings_about
 
 from palisade_locks import Held, LockLost, LockTimeout, PalisadeError, connect, connect_async
-from palisade_locks._response import Response
-from palisade_locks._rules import Moment
 from palisade_locks.fence import PostgresFence, StaleToken
 
 
@@ -47,12 +45,6 @@ def test_each_lock_is_an_ordinary_held(client, names, name, shares_all):
             assert client.check(held.sequencer, each, token=held.token)
     for held in (locks, *locks.values()):
         pytest.raises(LockLost, held.check).match("RELEASED")
-
-
-@pytest.mark.parametrize("detail", ['"locks" is unknown; did you mean "lock"?', "unknown field `locks`, expected one of `lock`"])
-def test_refusal_of_an_older_node_asks_for_an_upgrade(detail):
-    error = Response(Moment.now(), 400, {"title": "BAD_ARGUMENT", "detail": detail}).error()
-    assert "Upgrade the nodes to 0.5.0" in str(error)
 
 
 def test_timeout_names_the_locks(client, names):

@@ -32,10 +32,6 @@ def test_job(migration, palisade_cluster, turn):
 def test_without_the_fixture():
     assert client.cluster_id() == seen[1]
 """
-RELEASED_PROGRAM = """#!/bin/sh
-if [ "$2" = -- ]; then echo "error: unexpected argument '$3' found" >&2; exit 2; fi
-exec '{program}' "$@"
-"""
 
 
 def run_pytest(folder, text):
@@ -64,11 +60,7 @@ def test_test_cluster_replaces_the_arguments_of_connect(cluster, client, monkeyp
     assert palisade_locks.connect().cluster_id() == client.cluster_id()
 
 
-def test_local_cluster_of_a_released_program_can_be_chosen(cluster, client, monkeypatch, tmp_path):
-    program = tmp_path / "palisade"
-    program.write_text(RELEASED_PROGRAM.format(program=PROGRAM))
-    program.chmod(0o755)
-    monkeypatch.setenv("PALISADE_BIN", str(program))
+def test_local_cluster_can_be_chosen(cluster, client, monkeypatch):
     monkeypatch.setenv("PALISADE_TEST_CLUSTER", str(cluster.context))
     with local_cluster() as local:
         assert palisade_locks.connect(context=local.context).cluster_id() != client.cluster_id()

@@ -24,8 +24,8 @@ from cluster import PROGRAM, wait_until
 from palisade_locks.fence import Sequencer, SqliteFence, StaleToken
 
 KINDS = ["command", "python", "go", "asyncio"]
-# The first release with shards.
-RELEASE = "b73de67"
+# During a rolling upgrade, members of this release share a group with current ones.
+RELEASE = "47f9a22"
 WRITE = 'echo "$PALISADE_SLOT $PALISADE_TOKEN"'
 LOOP = f'while {WRITE}; do : > "$PALISADE_PROGRESS_FILE"; sleep "$WRITE_INTERVAL"; done'
 SCRIPTS = {"": LOOP, "hang": f"trap '' TERM; {LOOP}", "return": f"{WRITE}; exit 1", "stall": f"{WRITE}; exec sleep 1000"}

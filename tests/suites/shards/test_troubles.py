@@ -82,7 +82,7 @@ def test_members_do_not_take_turns_on_a_poisoned_shard_while_a_good_one_is_free(
         assert len(attempts) <= 4, group.members
 
 
-def test_members_of_the_first_release_share_evenly_with_new_ones(new_group):
+def test_members_of_the_last_release_share_evenly_with_new_ones(new_group):
     orders = [["old-python", "old-go", *LANGUAGES], [*LANGUAGES, "old-go", "old-python"]]
     groups = [new_group(20) for _ in orders]
     for kinds in zip(*orders, strict=True):

@@ -26,10 +26,10 @@ record Batch(List<Acquisition> releases, List<Acquisition> starts, List<Acquisit
         if (!session.poller.isOpen() && !session.isOver) {
             fields.putAll(Map.of("ttl_ms", session.ttlMillis, "client", session.clientName));
         }
-        // Older nodes refuse the field `start`, even if it is empty.
-        String start = starts.isEmpty() ? "" : ",\"start\":" + writeTokens(starts, each -> each.grant.number("token"));
+        String start = writeTokens(starts, each -> each.grant.number("token"));
         String release = writeTokens(releases, Acquisition::tokenForRelease);
-        String body = "{\"acquire\":" + acquire + ",\"release\":" + release + start + "," + Json.write(fields).substring(1);
+        String body = "{\"acquire\":" + acquire + ",\"release\":" + release + ",\"start\":" + start + ","
+                + Json.write(fields).substring(1);
         boolean mayQueue = acquires.stream().anyMatch(each -> each.waits);
         return Request.of("batch", body, session.ttlMillis, mayQueue ? Request.Kind.MAY_QUEUE : Request.Kind.IMMEDIATE);
     }

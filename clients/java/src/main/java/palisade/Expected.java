@@ -55,8 +55,6 @@ public final class Expected {
     String toRequest(String sequencer) {
         var request = new HashMap<>(fields);
         request.put("sequencer", sequencer);
-        // Nodes before 0.2.0 would ignore the expectations in a batch. They refuse this field, which accepts every slot.
-        request.putIfAbsent("capacity", Integer.MAX_VALUE);
         return Json.write(request);
     }
 

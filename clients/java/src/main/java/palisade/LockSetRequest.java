@@ -24,17 +24,6 @@ final class LockSetRequest {
         return fields;
     }
 
-    /** Replaces the error with which an older node refuses such a request. */
-    static PalisadeException explain(PalisadeException error, Acquisition acquisition) {
-        // The first text is that of 0.4.0, which rewords the JSON parser's own message.
-        boolean isTooOld = error.detail().contains("\"locks\" is unknown") || error.detail().contains("unknown field `locks`");
-        if (!acquisition.isSet() || !isTooOld) {
-            return error;
-        }
-        return new PalisadeException(PalisadeException.UNKNOWN_CALL,
-                "the nodes are too old to grant " + acquisition.name + " in one request", "Upgrade the nodes to 0.5.0 or newer.");
-    }
-
     private static void checkNames(List<String> names) {
         if (names.isEmpty() || names.size() > LOCKS_MAX) {
             throw PalisadeException.badArgument("`lockAll` needs between 1 and " + LOCKS_MAX + " names, but got " + names.size());

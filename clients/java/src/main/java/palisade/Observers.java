@@ -127,7 +127,7 @@ final class Observers {
 
     private synchronized void apply(Round round, Response response) {
         if (response.kind() != Response.Kind.DONE) {
-            throw explain(response.error());
+            throw response.error();
         }
         Json body = response.body();
         if (body.number("index") < after) {
@@ -146,13 +146,6 @@ final class Observers {
     private static List<HolderObserver> observersOf(Round round, Json entry) {
         String name = entry.text("lock");
         return round.observers().stream().filter(observer -> observer.name.equals(name)).toList();
-    }
-
-    private static PalisadeException explain(PalisadeException error) {
-        if (!error.name().equals(PalisadeException.UNKNOWN_CALL)) {
-            return error;
-        }
-        return new PalisadeException(error.name(), "the nodes are too old to support observers", "Upgrade the nodes to 0.5.0 or newer.");
     }
 
     private void endAll(List<HolderObserver> observers, PalisadeException reason) {

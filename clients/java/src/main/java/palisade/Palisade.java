@@ -126,7 +126,7 @@ public final class Palisade implements AutoCloseable {
 
     /**
      * Waits for up to 64 different locks, as {@link #lock(String, LockOptions)} does for one. The request holds none of them until it
-     * gets them all, so requests in opposite orders can't deadlock. This needs nodes of 0.5.0 or newer.
+     * gets them all, so requests in opposite orders can't deadlock.
      *
      * @param options these apply to every lock, and can add {@link LockOptions#sharedLocks}; a capacity isn't allowed
      */
@@ -212,7 +212,7 @@ public final class Palisade implements AutoCloseable {
                 .findFirst();
     }
 
-    /** Starts to follow the holder of a lock. All observers of a client share one connection. This needs nodes of 0.5.0 or newer. */
+    /** Starts to follow the holder of a lock. All observers of a client share one connection. */
     public HolderObserver observe(String name) {
         return observers.add(Objects.requireNonNull(name, "name"));
     }

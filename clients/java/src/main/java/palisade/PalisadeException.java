@@ -7,7 +7,6 @@ public sealed class PalisadeException extends RuntimeException permits LockLostE
     static final String TLS_FAILED = "TLS_FAILED";
     static final String UNAUTHENTICATED = "UNAUTHENTICATED";
     static final String UNAVAILABLE = "UNAVAILABLE";
-    static final String UNKNOWN_CALL = "UNKNOWN_CALL";
 
     private final String name;
     private final String detail;

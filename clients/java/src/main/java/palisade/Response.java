@@ -87,8 +87,6 @@ record Response(Moment sent, int status, Json body) {
     }
 
     PalisadeException error() {
-        boolean isTooOld = body.text("title").equals(PalisadeException.UNKNOWN_CALL);
-        String advice = isTooOld ? "This client needs newer nodes, so upgrade the nodes first." : body.text("advice");
-        return new PalisadeException(body.text("title"), body.text("detail"), advice);
+        return new PalisadeException(body.text("title"), body.text("detail"), body.text("advice"));
     }
 }

@@ -97,7 +97,7 @@ final class Settlement {
         } else if (action == Action.FAIL && Response.classify(result.status(), result.error().name()) == Response.Kind.BUSY) {
             session.end(acquisition, Decision.BUSY);
         } else if (action == Action.FAIL) {
-            session.fail(acquisition, LockSetRequest.explain(result.error(), acquisition));
+            session.fail(acquisition, result.error());
         }
         return action;
     }

@@ -9,7 +9,7 @@ use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
 use std::path::Path;
 
 use anyhow::{Context, anyhow};
-use palisade_proto::convert::backup::Line;
+use palisade_proto::convert::backup::{Line, SavedHeader};
 use palisade_proto::v1;
 use serde_json::json;
 use sha2::{Digest, Sha256};
@@ -116,7 +116,7 @@ impl<'a> Writer<'a> {
     fn copy_to(self, mut to: impl Write, header: &v1::BackupHeader) -> io::Result<()> {
         let mut spool = self.spool.into_inner()?;
         spool.rewind()?;
-        let first = format!("{}\n", json!({ "backup": header }));
+        let first = format!("{}\n", json!({ "backup": SavedHeader::from(header.clone()) }));
         let (mut body, mut hash) =
             (BufReader::with_capacity(64 << 10, first.as_bytes().chain(spool)), Sha256::new());
         while let bytes @ [_, ..] = body.fill_buf()? {

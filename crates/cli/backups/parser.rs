@@ -6,8 +6,7 @@ use std::io::{BufRead, BufReader, Read};
 
 use anyhow::{Context, bail, ensure};
 use palisade_core::ids::{ClientName, ClusterId, LockName, WallTime};
-use palisade_host::input::is_utf16;
-use palisade_proto::convert::backup::{FORMAT, Line};
+use palisade_proto::convert::backup::{FORMAT, Line, SavedHeader, SavedHold, SavedIncident};
 use palisade_proto::v1;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -17,6 +16,7 @@ pub(crate) const LINE_BYTES_MAX: u64 = 1 << 20;
 /// Maximum size of a file. With the longest possible history, a backup has about 1 GiB.
 pub(crate) const FILE_BYTES_MAX: u64 = 2 << 30;
 pub(crate) const TOO_LARGE: &str = "a backup has at most 2 GiB";
+const NOT_A_BACKUP: &str = "the file is not a backup; if it is one in UTF-16, save it as UTF-8";
 
 /// Returns the header without reading the rest, or `None` if the source isn't a backup.
 pub(crate) fn read_header(source: Box<dyn Read>) -> Option<v1::BackupHeader> {
@@ -29,9 +29,8 @@ pub(crate) fn read_header(source: Box<dyn Read>) -> Option<v1::BackupHeader> {
 pub(crate) fn parse(source: Box<dyn Read>, mut each: impl FnMut(Line)) -> anyhow::Result<v1::BackupHeader> {
     let mut lines = Lines::new(source);
     let start = lines.source.fill_buf()?;
-    ensure!(!is_utf16(start), "the file is UTF-16; save it as UTF-8");
     ensure!(!start.starts_with(b"\x1f\x8b"), "the file is compressed; unpack it with gunzip");
-    let first = lines.next().ok().flatten().context("the file is not a backup")?;
+    let first = lines.next().ok().flatten().context(NOT_A_BACKUP)?;
     let format = parse_format(&first.text)?;
     if format > FORMAT.into() {
         // Damage can raise the number too, and a newer binary wouldn't help with that.
@@ -112,7 +111,7 @@ impl Lines {
     }
 }
 
-pub(crate) fn ended_hold(line: &Line) -> Option<&v1::EndedHold> {
+pub(crate) fn ended_hold(line: &Line) -> Option<&SavedHold> {
     match line {
         Line::Incident(incident) => incident.lost.as_ref(),
         Line::EndedHold(hold) => Some(hold),
@@ -127,12 +126,13 @@ pub(crate) fn ended_hold(line: &Line) -> Option<&v1::EndedHold> {
 
 fn parse_format(line: &str) -> anyhow::Result<u64> {
     let first: Value = serde_json::from_str(line).unwrap_or_default();
-    first["backup"]["format"].as_u64().context("the file is not a backup")
+    first["backup"]["format"].as_u64().context(NOT_A_BACKUP)
 }
 
 fn parse_header(line: &str) -> anyhow::Result<v1::BackupHeader> {
     let first: Value = serde_json::from_str(line).unwrap_or_default();
-    let header = serde_json::from_value::<v1::BackupHeader>(first["backup"].clone()).ok();
+    let header =
+        serde_json::from_value::<SavedHeader>(first["backup"].clone()).ok().map(v1::BackupHeader::from);
     header
         .filter(|header| header.cluster_id.parse::<ClusterId>().is_ok())
         .context("the first line is damaged")
@@ -147,7 +147,7 @@ fn parse_line(text: &str) -> anyhow::Result<Line> {
         LockName::new(&hold.lock)?;
         ClientName::new(&hold.client)?;
     }
-    if let Line::Incident(v1::Incident { next: Some(next), .. }) = &line {
+    if let Line::Incident(SavedIncident { next: Some(next), .. }) = &line {
         ClientName::new(&next.client)?;
     }
     Ok(line)

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::path::Path;
 
-use palisade_proto::convert::backup::Line;
+use palisade_proto::convert::backup::{Line, SavedHold};
 use palisade_proto::convert::watch::{HistoryQuery, IncidentQuery};
 use palisade_proto::v1;
 
@@ -22,7 +22,7 @@ pub(crate) fn history(path: &Path, query: &HistoryQuery) -> Result<v1::GetHistor
         holds.extend(
             ended_hold(&line)
                 .filter(|hold| hold.lock == query.lock.as_str() && is_before(hold, query.before))
-                .cloned(),
+                .map(|hold| hold.clone().into()),
         );
         if holds.len() > 2 * (query.limit + 1) {
             keep_latest(&mut holds);
@@ -40,7 +40,7 @@ pub(crate) fn history(path: &Path, query: &HistoryQuery) -> Result<v1::GetHistor
 }
 
 pub(crate) fn incidents(path: &Path, query: &IncidentQuery) -> Result<v1::ListIncidentsResponse, Failure> {
-    let is_listed = |lost: &v1::EndedHold| {
+    let is_listed = |lost: &SavedHold| {
         is_before(lost, query.before)
             && lost.lock.starts_with(&query.prefix)
             && lost.ended_at_us >= query.since.0
@@ -49,7 +49,7 @@ pub(crate) fn incidents(path: &Path, query: &IncidentQuery) -> Result<v1::ListIn
     let header = file::read(path, |line| match line {
         Line::Incident(incident) if incident.lost.as_ref().is_some_and(is_listed) => {
             match incidents.len() < query.limit {
-                true => incidents.push(incident),
+                true => incidents.push(incident.into()),
                 false => more = true,
             }
         }
@@ -77,7 +77,7 @@ fn doubt_next_holder(incident: &mut v1::Incident, known_after: u64) {
 /// Returns whether the hold's sequence number is below `number`, the `before` limit of a query. `None` means no limit.
 ///
 /// Queries count ended holds from 0, but `hold.id` counts them from 1. That is why the comparison is `<=`.
-fn is_before(hold: &v1::EndedHold, number: Option<u64>) -> bool {
+fn is_before(hold: &SavedHold, number: Option<u64>) -> bool {
     number.is_none_or(|number| hold.id <= number)
 }
 

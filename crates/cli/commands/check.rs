@@ -8,7 +8,6 @@ use palisade_core::limits::TOKEN_MAX;
 use palisade_core::sequencer_text;
 use palisade_host::input::read_text_from;
 use palisade_proto::convert::common::ended_word;
-use palisade_proto::convert::expected::enforce;
 use palisade_proto::v1;
 use palisade_proto::v1::check_result::State;
 
@@ -64,7 +63,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &CheckArgs) -> Result<Exit
         Some(ExpectedMode::Exclusive) => v1::Mode::Exclusive,
         Some(ExpectedMode::Shared) => v1::Mode::Shared,
     };
-    let item = v1::HttpCheckItem::try_from(v1::CheckSequencerRequest {
+    let item = v1::CheckItem::try_from(v1::CheckSequencerRequest {
         sequencer: sequencer.to_owned(),
         lock: arguments.lock.clone(),
         slot: arguments.slot,
@@ -74,8 +73,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &CheckArgs) -> Result<Exit
     });
     let item =
         item.map_err(|why| Failure::new(Exit::USAGE, anyhow::anyhow!(v1::Error::from(why).message)))?;
-    let results = connect(globals).await?.check_all(vec![item.clone().into()]).await?;
-    let results = results.into_iter().map(|result| enforce(&item, result)).collect();
+    let results = connect(globals).await?.check_all(vec![item]).await?;
     let response = v1::CheckResponse { results };
     let Some(result) = response.results.first() else {
         return Err(Failure::new(Exit::DEFECT, anyhow::anyhow!("the node returned no result")));

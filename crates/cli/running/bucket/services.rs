@@ -100,8 +100,13 @@ impl Role {
 pub(super) async fn container_keys(transport: &Transport) -> Result<Keys, BucketError> {
     // A proxy would see the token and the keys.
     let config = ProviderConfig::without_region().with_http_client(http_client(transport.without_proxy()));
-    let keys =
-        EcsCredentialsProvider::builder().configure(&config).build().credentials().await.map_err(explain)?;
+    let provider = EcsCredentialsProvider::builder().configure(&config).build();
+    let keys = provider.credentials().await.map_err(|error| match explain(error) {
+        wrong if wrong.exit == Exit::USAGE => {
+            wrong.advising("check the URL, and that the token doesn't end with a newline")
+        }
+        other => other,
+    })?;
     let token = keys.session_token().map(str::to_owned);
     Keys::expiring(keys.access_key_id().to_owned(), keys.secret_access_key().to_owned(), token, keys.expiry())
 }

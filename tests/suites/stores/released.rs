@@ -123,11 +123,15 @@ fn check_marks(store: &str, mut claim: impl FnMut(&dyn HeldLock) -> Result<(), F
     }
 }
 
-/// Opens the files of `write` with each adapter. With `upgrades`, it first installs today's SQL, as the pages describe.
-fn check(folder: &Path, upgrades: bool) {
+fn check_file(folder: &Path) {
     let file = fence(FileResource::open(folder.join("file")).unwrap());
     assert_eq!(file.adapter().read().unwrap(), DATA.as_bytes());
     check_marks("file", |held| file.claim(held));
+}
+
+/// Opens the files of `write` with each adapter. With `upgrades`, it first installs today's SQL, as the pages describe.
+fn check(folder: &Path, upgrades: bool) {
+    check_file(folder);
 
     let sqlite = rusqlite::Connection::open(folder.join("sqlite.db")).unwrap();
     if upgrades {
@@ -203,4 +207,13 @@ fn marks_of_each_release_open() {
         succeed(Command::new("tar").arg("-xf").arg(archive).arg("-C").arg(folder.path()));
         check(folder.path(), upgrades);
     }
+}
+
+/// The library of 6f68d71 wrote this file with the same calls as `write`.
+#[test]
+fn a_fenced_file_of_the_first_release_opens() {
+    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/formats/6f68d71/fenced-file.tar.xz");
+    let folder = TempDir::new().unwrap();
+    succeed(Command::new("tar").args(["-xf", archive, "-C"]).arg(folder.path()));
+    check_file(folder.path());
 }

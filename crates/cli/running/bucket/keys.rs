@@ -73,7 +73,12 @@ impl Keys {
         let issued: Issued = serde_json::from_slice(text).map_err(foreign)?;
         let end = issued.expiration.and_then(|text| text.parse::<jiff::Timestamp>().ok());
         let token = issued.session_token.or(issued.token);
-        Self::expiring(issued.access_key_id, issued.secret_access_key, token, end.map(Into::into))
+        Self::expiring(
+            issued.access_key_id,
+            issued.secret_access_key,
+            token,
+            end.and_then(|end| end.try_into().ok()),
+        )
     }
 
     pub(super) fn expiring(

@@ -107,7 +107,7 @@ impl<S> Fence<S> {
     }
 
     /// Returns the key of the high-water mark for a signed floor. Fails if the floor is for another cluster, lock or slot.
-    pub(super) fn check_floor(&self, floor: &SignedFloor) -> Result<MarkKey, FenceError> {
+    pub(crate) fn check_floor(&self, floor: &SignedFloor) -> Result<MarkKey, FenceError> {
         let FloorStatement { cluster, lock, slot, .. } = floor.statement();
         if *cluster != self.scope.cluster {
             let presented = issuer(*cluster);

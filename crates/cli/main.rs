@@ -1,7 +1,7 @@
 //! The `palisade` program: parses the arguments, runs the command, and returns its exit code.
 //!
-//! `Command` lists the commands, and the module `commands` implements them. `running::child` manages the process that
-//! `palisade lock` starts.
+//! `startup::command_line` lists the commands, and the module `commands` implements them. `running::child` manages the
+//! process that `palisade lock` starts.
 
 // `println!` and `eprintln!` panic if the output is closed. In `palisade lock`, such a panic would release the lock while the
 // command is still running. Use `say!` instead.
@@ -26,178 +26,20 @@ use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches};
 
-use args::{Globals, values};
-use commands::access::AccessArgs;
-use commands::admin::AdminCommand;
-use commands::backup::BackupArgs;
-use commands::bench::BenchArgs;
-use commands::bucket::BucketArgs;
-use commands::check::CheckArgs;
-use commands::completions::CompletionsArgs;
-use commands::config::ConfigCommand;
-use commands::conform::ConformArgs;
-use commands::context::ContextArgs;
-use commands::demo::{DemoArgs, DemoWorkerArgs};
-use commands::dev::DevArgs;
-use commands::drill::DrillArgs;
-use commands::elect::ElectArgs;
-use commands::explain::ExplainArgs;
-use commands::fence::FenceArgs;
-use commands::history::HistoryArgs;
-use commands::incidents::IncidentsArgs;
-use commands::jobs::JobsArgs;
-use commands::key::KeyCommand;
-use commands::lock::LockArgs;
-use commands::locks::LocksArgs;
-use commands::man::ManArgs;
-use commands::restore::RestoreArgs;
-use commands::serve::ServeArgs;
-use commands::sessions::SessionsArgs;
-use commands::shards::ShardsArgs;
-use commands::status::StatusArgs;
-use commands::top::TopArgs;
-use commands::watch::WatchArgs;
-use commands::who::WhoArgs;
-use commands::why::WhyArgs;
+use args::values;
 use exit::Exit;
-use help::{topics, variables};
+use help::variables;
 use output::{json_log, stderr};
-use running::child::{self, ExecChildArgs};
-use running::locked;
+use running::{child, locked};
+use startup::command_line::{Cli, Command};
 use startup::{dispatch, logging};
 
 /// A node makes many small allocations. This allocator gives 8 % more acquisitions per second than the default one, but needs
 /// more memory (measured with `benches/peers/compare` and 64 tasks).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
-/// A distributed lock service with fencing tokens
-#[derive(Debug, Parser)]
-#[command(
-    name = "palisade",
-    version = env!("BUILD_VERSION"),
-    max_term_width = help::WIDTH,
-    arg_required_else_help = true,
-    after_help = "New to Palisade? Start with docs/quickstart.md.\n\n\
-                  Topics: palisade help fencing | exit-codes | environment | lost-quorum"
-)]
-struct Cli {
-    #[command(flatten)]
-    globals: Globals,
-    #[command(subcommand)]
-    command: Command,
-}
-
-#[derive(Debug, Subcommand)]
-enum Command {
-    /// Run a cluster node
-    Serve(ServeArgs),
-    /// Create or rotate the cluster key
-    #[command(subcommand)]
-    Key(KeyCommand),
-    /// Start a three-node test cluster in this process
-    Dev(DevArgs),
-    /// Show how fencing stops a frozen holder from corrupting data
-    Demo(DemoArgs),
-    /// Run a command while holding one or more locks
-    Lock(LockArgs),
-    /// Run a command as the elected leader, or show the current leader
-    Elect(ElectArgs),
-    /// Distribute shards across machines and run a command for each
-    Shards(ShardsArgs),
-    /// Fence PostgreSQL tables, or print a store's fencing SQL or Lua
-    Fence(FenceArgs),
-    /// Show or clean up the runs that lock --publish writes to S3
-    Bucket(BucketArgs),
-    /// Verify by RPC that a holder's sequencer is still current
-    Check(CheckArgs),
-    /// Show cluster and node health
-    Status(StatusArgs),
-    /// Diagnose cluster and host problems, and suggest fixes
-    #[command(after_help = commands::doctor::HELP)]
-    Doctor,
-    /// List locks
-    Locks(LocksArgs),
-    /// List jobs, with failed and late ones first
-    Jobs(JobsArgs),
-    /// Show a lock's holder, wait queue and previous holder
-    Who(WhoArgs),
-    /// Explain why a lock is unavailable
-    Why(WhyArgs),
-    /// Print lock events as they happen
-    Watch(WatchArgs),
-    /// List a lock's previous holders
-    History(HistoryArgs),
-    /// List locks that were lost instead of released
-    Incidents(IncidentsArgs),
-    /// List sessions
-    Sessions(SessionsArgs),
-    /// Show a live view of the cluster and its busiest locks
-    Top(TopArgs),
-    /// Show the current settings and their sources
-    #[command(subcommand)]
-    Config(ConfigCommand),
-    /// Create, select and show contexts (connection settings)
-    Context(ContextArgs),
-    /// Generate man pages
-    Man(ManArgs),
-    /// Generate a shell completion script
-    Completions(CompletionsArgs),
-    /// Explain an error name or exit code
-    Explain(ExplainArgs),
-    /// Benchmark throughput and latency, and verify the grants
-    Bench(BenchArgs),
-    /// Test whether a service rejects stale and forged tokens
-    Conform(ConformArgs),
-    /// Freeze a command and check that its late write is rejected
-    Drill(DrillArgs),
-    /// Manage principals, access tokens and permissions
-    Access(AccessArgs),
-    /// Manage locks, sessions, nodes and cluster settings
-    #[command(subcommand)]
-    Admin(AdminCommand),
-    /// Save settings, principals, checkpoints, jobs and history
-    Backup(BackupArgs),
-    /// Restore a backup into a running cluster
-    Restore(RestoreArgs),
-    /// What to do if most nodes have lost their disks
-    #[command(hide = true, term_width = 0, help_template = "{about}", long_about = topics::LOST_QUORUM)]
-    LostQuorum,
-    /// What a fencing token is for
-    #[command(hide = true, term_width = 0, help_template = "{about}", long_about = topics::FENCING)]
-    Fencing,
-    /// Exit codes for all commands
-    #[command(hide = true, term_width = 0, help_template = "{about}", long_about = topics::EXIT_CODES)]
-    ExitCodes,
-    /// Environment variables that palisade reads and sets
-    #[command(hide = true, term_width = 0, help_template = "{about}", long_about = topics::ENVIRONMENT)]
-    Environment,
-    /// Run a demo worker
-    #[command(hide = true)]
-    DemoWorker(DemoWorkerArgs),
-    /// Execute a command so that the kernel kills it when its parent dies (used by `palisade lock`)
-    #[command(hide = true)]
-    ExecChild(ExecChildArgs),
-}
-
-impl Command {
-    /// Returns whether the command holds locks or runs nodes, so that it can't wait for the reader of its messages.
-    fn must_not_block(&self) -> bool {
-        let runs_nodes = matches!(self, Self::Serve(_) | Self::Dev(_) | Self::Demo(_) | Self::DemoWorker(_));
-        runs_nodes
-            || matches!(
-                self,
-                Self::Lock(_)
-                    | Self::Elect(_)
-                    | Self::Shards(_)
-                    | Self::Drill(_)
-                    | Self::Conform(_)
-                    | Self::Bench(_)
-            )
-    }
-}
 
 /// Writes the queued messages when `main` ends, also after a panic.
 struct FlushStderr;
@@ -345,7 +187,7 @@ mod tests {
             .chain(program.get_subcommands().filter(|command| !command.is_hide_set()));
         for argument in commands.flat_map(clap::Command::get_arguments) {
             if let Some(variable) = argument.get_env().and_then(|name| name.to_str()) {
-                assert!(topics::ENVIRONMENT.contains(variable), "{variable}");
+                assert!(help::topics::ENVIRONMENT.contains(variable), "{variable}");
             }
         }
     }

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use clap::CommandFactory;
 
+use super::command_line::{Cli, Command};
 use crate::commands;
 use crate::exit::Exit;
 use crate::exit::failure::Failure;
-use crate::help::topics;
+use crate::help::{self, topics};
 use crate::running::child;
-use crate::{Cli, Command, help};
 
 /// Time for blocking work after the command has ended. A look-up in DNS can't be cancelled, and its server may never answer.
 const SHUTDOWN_MAX: Duration = Duration::from_secs(1);

@@ -8,9 +8,9 @@ use tracing_subscriber::filter::{FilterExt, LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
+use super::command_line::{Cli, Command};
 use crate::output::{json_log, stderr};
 use crate::startup::log_limit;
-use crate::{Cli, Command};
 
 /// Nodes log by default. All other commands print only messages of this program, unless `-v` asks for those of the libraries.
 pub(crate) fn start(cli: &Cli) {

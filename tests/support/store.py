@@ -53,15 +53,22 @@ def environment(inherited, home, endpoint=f"http://{ADDRESS}"):
     return kept | VARIABLES | {"AWS_ENDPOINT_URL": endpoint, "PATH": f"{script.parent}:{inherited['PATH']}", "HOME": str(home)}
 
 
-def server_command(folder):
+def server_commands(folder):
     if NAME == "minio":
         keys = [f"MINIO_ROOT_USER={KEY}", f"MINIO_ROOT_PASSWORD={SECRET}", "MINIO_UPDATE=off", "MINIO_BROWSER=off"]
-        return ["env", *keys, "minio", "server", "--address", ADDRESS, folder / "data"]
+        return [["env", *keys, "minio", "server", "--address", ADDRESS, folder / "data"]]
     identity = {"name": "test", "credentials": [{"accessKey": KEY, "secretKey": SECRET}], "actions": ["Admin"]}
     (folder / "users.json").write_text(json.dumps({"identities": [identity]}))
     sizes = ["-master.volumeSizeLimitMB", "64", "-volume.max", "32"]
-    ports = [f"-{part}.port={PORT + number}" for number, part in enumerate(["s3", "master", "volume", "filer"])]
-    return ["weed", "server", "-s3", "-s3.config", folder / "users.json", "-ip", "127.0.0.1", "-dir", folder, *sizes, *ports]
+    master, volume, filer = PORT + 1, PORT + 2, PORT + 3
+    storage = ["-dir", folder, *sizes, "-master.peers=none", f"-master.port={master}", f"-volume.port={volume}"]
+    gateway = ["-defaultStoreDir", folder, f"-port={filer}", "-s3", "-s3.config", folder / "users.json", f"-s3.port={PORT}"]
+    # The filer of `weed server` knows the master without its gRPC port, so it is redirected and connects a second time. On a busy
+    # machine the two connections overlap, and SeaweedFS 4.18 then keeps a whole core busy until it ends.
+    return [
+        ["weed", "server", "-ip", "127.0.0.1", *storage],
+        ["weed", "filer", "-ip", "127.0.0.1", f"-master=127.0.0.1:{master}.{master + 10_000}", *gateway],
+    ]
 
 
 @contextlib.contextmanager
@@ -78,12 +85,11 @@ def running_store(folder):
             # SeaweedFS delays its first conditional write for up to 20 s.
             return s3.put_object(Bucket=BUCKET, Key=f"ready-{random.random()}", Body=b"yes", IfNoneMatch="*")
 
-    with (folder / "log").open("w") as log, subprocess.Popen(server_command(folder), stdout=log, stderr=log) as server:
-        try:
-            wait_until(is_ready, f"the store responds; see {folder}/log", 120)
-            yield s3
-        finally:
-            server.kill()
+    with (folder / "log").open("w") as log, contextlib.ExitStack() as servers:
+        for command in server_commands(folder):
+            servers.callback(servers.enter_context(subprocess.Popen(command, stdout=log, stderr=log)).kill)
+        wait_until(is_ready, f"the store responds; see {folder}/log", 120)
+        yield s3
 
 
 @contextlib.contextmanager

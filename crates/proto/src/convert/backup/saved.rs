@@ -8,18 +8,21 @@ use serde::{Deserialize, Serialize};
 use crate::json::{read_enum, write_enum};
 use crate::v1;
 
-/// Declares a type with some of the fields of a message, and the conversions between the two.
+/// Declares a type with some of the fields of a message, and the conversions between the two. The field after `null` is in the
+/// file, but never has a value.
 macro_rules! saved {
-    ($(#[$outer:meta])* $Saved:ident for $Message:ty { $($(#[$inner:meta])* $field:ident: $type:ty,)* }) => {
+    ($(#[$outer:meta])* $Saved:ident for $Message:ty { $($(#[$inner:meta])* $field:ident: $type:ty,)* } $(null $null:ident)?) => {
         #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+        #[serde(default, deny_unknown_fields)]
         $(#[$outer])*
         pub struct $Saved {
             $($(#[$inner])* pub $field: $type,)*
+            $($null: (),)?
         }
 
         impl From<$Message> for $Saved {
             fn from(message: $Message) -> Self {
-                Self { $($field: message.$field,)* }
+                Self { $($field: message.$field,)* $($null: (),)? }
             }
         }
 
@@ -35,7 +38,6 @@ macro_rules! saved {
 
 saved! {
     /// The first line.
-    #[serde(default, deny_unknown_fields)]
     SavedHeader for v1::BackupHeader {
         format: u32,
         cluster_id: String,
@@ -50,7 +52,6 @@ saved! {
 }
 
 saved! {
-    #[serde(deny_unknown_fields)]
     SavedSettings for v1::Settings {
         sessions_max: Option<u64>,
         locks_max: Option<u64>,
@@ -72,7 +73,6 @@ saved! {
 }
 
 saved! {
-    #[serde(default, deny_unknown_fields)]
     SavedHold for v1::EndedHold {
         id: u64,
         lock: String,
@@ -97,15 +97,22 @@ saved! {
 }
 
 saved! {
-    /// The next holder after a lost one. Backups up to 0.5.0 have further fields here, which are always empty.
+    /// The next holder after a lost one.
     SavedHolder for v1::Holder {
         session: u64,
         number: u64,
         client: String,
+        #[serde(serialize_with = "write_enum::<v1::Mode, _>", deserialize_with = "read_enum::<v1::Mode, _>")]
+        mode: i32,
         token: u64,
         grant_index: u64,
         granted_at_us: u64,
+        metadata: String,
+        hold_max_ms: u64,
+        progress_timeout_ms: u64,
+        progress_index: u64,
     }
+    null health
 }
 
 /// A lost hold. Whether its next holder is unknown follows from the header.

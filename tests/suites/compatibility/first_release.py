@@ -170,7 +170,8 @@ def check_session(cluster, known):
     assert error_of(cluster, "keep_alive", key=key) is None
     assert cluster.call("open_session", key=key)["session"] == int(known["held"]["session"])
     assert error_of(cluster, "keep_alive", key=key_of({"secret": "00"})) == "SESSION_UNKNOWN"
-    assert error_of(cluster, "keep_alive", key=key_of(known["closed"])) == "SESSION_CLOSED"
+    # That release forgot the secret of an ended session, so only the ID finds it.
+    assert error_of(cluster, "end_session", session=int(known["closed"]["session"])) == "SESSION_CLOSED"
     for sent, state, token in known["sent"]:
         if state == "granted":
             assert cluster.call("acquire", **repeated(sent))["token"] == int(token), "a repeated request must get the same reply"

@@ -96,7 +96,7 @@ def test_publications_continue(release, s3, tmp_path):
 
 def test_the_list_of_releases_matches_the_fixtures():
     """A release that the list lacks would silently have no tests."""
-    listed = {f"{FIRST}/{name}.tar.xz" for name in ("data", "killed-segments", "killed-sled")}
+    listed = {f"{FIRST}/{name}.tar.xz" for name in ("data", "fenced-file", "killed-segments", "killed-sled")}
     listed |= {f"{release}/{name}.tar.xz" for release in RELEASES for name in (*stored.ENGINES, "marks")}
     listed |= {f"{release}/bucket.tar.xz" for release in RELEASES_WITH_BUCKETS}
     assert {str(path.relative_to(FORMATS)) for path in FORMATS.glob("*/*.tar.xz")} == listed

@@ -76,7 +76,7 @@ def test_a_migrated_cluster_serves_todays_api_with_tls(engine, data, tmp_path):
         for part in ("snapshot", "tail"):
             holder = facts[part]
             key = key_of(holder)
-            assert cluster.request(1, "/v1/keep_alive", {"key": key}, worker)[0] in (403, 404, 410), "the session belongs to root"
+            assert cluster.request(1, "/v1/keep_alive", {"key": key}, worker)[0] == 401, "the session belongs to root"
             cluster.call("keep_alive", key=key)
             assert state_of(cluster, holder["sequencer"]) == "current"
             cluster.call("release", key=key, number=1, token=holder["token"])

@@ -81,7 +81,7 @@ pub(crate) enum Command {
     /// Show cluster and node health
     Status(StatusArgs),
     /// Diagnose cluster and host problems, and suggest fixes
-    #[command(after_help = commands::doctor::HELP)]
+    #[command(after_help = crate::commands::doctor::HELP)]
     Doctor,
     /// List locks
     Locks(LocksArgs),

@@ -134,10 +134,12 @@ def translated(path, query, was):
 
 
 def repeated(sent):
-    """Returns the current form of an acquire request. It leaves out the wait, so that a call never blocks."""
+    """Returns the current form of an acquire request. A call with it blocks while the request is queued."""
     last = {"lock": sent["lock"], "mode": sent.get("mode", "exclusive")}
     last |= {"capacity": sent.get("capacity", 1), "slots": sent.get("permits", 1)}
-    return {"key": key_of(sent), "number": sent["number"], "locks": [*sent.get("parts", []), last]}
+    options = {name: sent[name] for name in ("wait_ms", "hold_max_ms", "metadata") if name in sent}
+    options |= {"wait": sent.get("wait") == "session", "task": sent.get("owner", "")}
+    return options | {"key": key_of(sent), "number": sent["number"], "locks": [*sent.get("parts", []), last]}
 
 
 def state_of(cluster, sequencer):
@@ -189,7 +191,7 @@ def check_next_holders(cluster, part, known, last_token):
     assert passed_on["slots"][0]["held"]["holders"][0]["client"] == f"{part}-waiter"
     assert passed_on["token"] > last_token
     waiting = next(sent for sent, state, _ in known["sent"] if state == "queued" and sent["lock"] == held["lock"])
-    assert cluster.call("acquire", **repeated(waiting), wait=True)["token"] == passed_on["token"]
+    assert cluster.call("acquire", **repeated(waiting))["token"] == passed_on["token"]
     assert state_of(cluster, known["sequencer"]) == "superseded"
 
     # The session that has taken this lock over still gets it first, once its lock-delay has ended.

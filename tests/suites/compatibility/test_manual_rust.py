@@ -48,7 +48,8 @@ def crates():
     owners = {package["id"] for package in metadata["packages"] if package["name"] in ("palisade", "palisade-fence")}
     names = {use["pkg"]: use["name"] for node in metadata["resolve"]["nodes"] if node["id"] in owners for use in node["deps"]}
     options = set()
-    for message in map(json.loads, cargo("check", "--workspace", "--examples", "--message-format=json").splitlines()):
+    output = cargo("check", "--workspace", "--examples", "--message-format=json-render-diagnostics")
+    for message in map(json.loads, output.splitlines()):
         if message["reason"] != "compiler-artifact":
             continue
         files = message["filenames"]

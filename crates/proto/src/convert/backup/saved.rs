@@ -17,7 +17,7 @@ macro_rules! saved {
         $(#[$outer])*
         pub struct $Saved {
             $($(#[$inner])* pub $field: $type,)*
-            $($null: (),)?
+            $(pub $null: (),)?
         }
 
         impl From<$Message> for $Saved {

@@ -11,8 +11,8 @@ use jiff::SpanRelativeTo;
 use jiff::fmt::friendly::SpanParser;
 use palisade_core::rights::{Right, RightError};
 
-const DURATION_FORM: &str = "a duration needs a unit (w, d, h, m, s or ms), with larger units first and no fraction of a day, \
-                             for example 500ms, 1.5h or 1m30s";
+const DURATION_FORM: &str = "a duration needs a unit (w, d, h, m, s or ms) after each number, as in 0.5s, 1.5h or 1m30s; \
+                             put larger units first, and write a fraction of a day in hours";
 
 /// Parses a duration such as 500ms, 1.5 m, 1m 30s or 2 days. Only 0 needs no unit.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {

@@ -30,6 +30,7 @@ pub(crate) fn parse(source: Box<dyn Read>, mut each: impl FnMut(Line)) -> anyhow
     let mut lines = Lines::new(source);
     let start = lines.source.fill_buf()?;
     ensure!(!start.starts_with(b"\x1f\x8b"), "the file is compressed; unpack it with gunzip");
+    ensure!(!start.is_empty(), "the file is not a backup, because it is empty");
     let first = lines.next().ok().flatten().context(NOT_A_BACKUP)?;
     let format = parse_format(&first.text)?;
     if format > FORMAT.into() {

@@ -32,6 +32,8 @@ To link it with another version of this library, run scripts/build-static.sh in 
 LICENSE_NAME = re.compile(r"(un)?licen[cs]es?(?![a-z])|copying|copyright|notices?(?![a-z])", re.IGNORECASE)
 # A crate may have a module with a name such as license.rs.
 CODE_SUFFIXES = {".rs", ".c", ".h", ".py", ".sh", ".toml", ".json", ".yml", ".yaml"}
+# The crates of these repositories are published without their license file and name no author. Each line is from that file.
+HOLDERS_BY_REPOSITORY = {"https://github.com/Nugine/simd": ["Copyright (c) 2021 Nugine"]}
 
 
 class NoticeError(Exception):
@@ -88,6 +90,7 @@ def declared_license(crate: dict[str, Any], folder: Path, documents: Path) -> di
     sources = "\n".join(read(path) for path in sorted(folder.rglob("*.rs")))
     holders = sorted(set(re.findall(r"^[ /*!]*(Copyright (?:\(c\) )?\d{4}.*)", sources, re.MULTILINE)))
     holders += [f"Author: {author}" for author in crate["authors"]]
+    holders += HOLDERS_BY_REPOSITORY.get(crate["repository"], [])
     choices = re.split(r"\s+OR\s+|\s*/\s*", crate["license"] or "")
     # Other licenses, and combinations with AND, need a look by a person.
     usable = [name for name in ("Apache-2.0", "MIT") if name in choices and " AND " not in crate["license"]]

@@ -219,6 +219,7 @@ fn voter_whose_log_will_run_out_of_room_degrades_the_cluster() {
         survey.members[last - 1].report.snapshot_problem = "could not save a snapshot".to_owned();
         expect(&survey, state, &[&format!("snapshot_failed n{last}")]);
         let mut survey = cluster(voters, learners);
+        survey.members[last - 1].report.disk_free_bytes_min = Some(8 << 20);
         survey.members[last - 1].report.disk_free_bytes = Some((8 << 20) - 1);
         expect(&survey, state, &[&format!("disk_space n{last}")]);
     }

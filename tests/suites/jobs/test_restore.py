@@ -13,8 +13,10 @@ def import_files(site):
 
 def back_up_like_an_older_cli(site, path):
     page = site.call("backup", cursor="")
-    body = "".join(f"{line}\n" for line in [json.dumps({"backup": page["header"]}), *page["lines"]])
-    end = {"items": len(page["lines"]), "sha256": hashlib.sha256(body.encode()).hexdigest()}
+    lines = [line for line in page["lines"] if not line.startswith('{"job')]
+    assert lines != page["lines"], "a backup through the API has whole jobs"
+    body = "".join(f"{line}\n" for line in [json.dumps({"backup": page["header"]}), *lines])
+    end = {"items": len(lines), "sha256": hashlib.sha256(body.encode()).hexdigest()}
     path.write_text(body + json.dumps({"end": end}))
 
 

@@ -6,7 +6,7 @@
 //!
 //! Version 3 has the same layouts. `v3` has the only kinds of data that begin with its number. In version 4, the
 //! runs of jobs follow the other fields of the table, and in version 5 the jobs follow these. Version 6 adds the
-//! older holds and the next holders of the history, and version 7 the timelines of jobs.
+//! older holds and the next holders of the history, version 7 the timelines of jobs, and version 8 the skipped indexes.
 //!
 //! The folders that are named after a commit have what that release stored. `tests/suites/compatibility` opens them.
 
@@ -18,8 +18,9 @@ mod table;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use palisade_core::command::{Bootstrap, ClusterVersion, Command, ItemName, Restore, SetVersion};
-use palisade_core::ids::{LogIndex, Slot};
+use palisade_core::command::{Bootstrap, ClusterVersion, Command, ItemName, Restore, SetVersion, StartEpoch};
+use palisade_core::ids::{LogIndex, RaftIndex, Slot, WallTime};
+use palisade_core::table::LockTable;
 use palisade_raft::codec::log::{decode_command, encode_command};
 use palisade_raft::codec::{VERSION, decode_table, encode_table};
 
@@ -94,6 +95,7 @@ fn the_format_of_the_table_is_unchanged() {
         table::with_runs(5),
         table::with_older_holds(),
         table::with_timeline(),
+        with_epoch(),
     ] {
         let written = encode_table(&table);
         let known = fixture("table", &written);
@@ -102,6 +104,16 @@ fn the_format_of_the_table_is_unchanged() {
         assert_eq!(read.check_invariants(), Ok(()));
         assert!(written.as_ref() == known, "writing the table gives different bytes");
     }
+}
+
+fn with_epoch() -> LockTable {
+    let mut table = table::with_timeline();
+    let time = WallTime(table.header().token_base.get() + 3_600_000_000);
+    for command in [raise_to(8), Command::StartEpoch(StartEpoch { time })] {
+        table.apply_entry(RaftIndex(table.raft_index().0 + 1), &samples::envelope(command));
+    }
+    assert_eq!(table.header().applied, LogIndex(3_600_000_000));
+    table
 }
 
 fn raise_to(version: u8) -> Command {

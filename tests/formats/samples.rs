@@ -8,7 +8,7 @@ use palisade_core::command::{
     EndLockDelay, EndOverdue, EndSession, EndWait, Envelope, ExpireSessions, ExpireUnnotified, Expiry,
     HoldOptions, LeaderReady, LockDelay, Member, MissedDeadline, OpenSession, RecordKeepalives, Release,
     ReportProgress, Restore, RetireKey, SetCapacity, SetCheckpoint, SetDelayRule, SetLimits, SetMetadata,
-    SetVersion, Tick, Wait,
+    SetVersion, StartEpoch, Tick, Wait,
 };
 use palisade_core::history::HistorySizes;
 use palisade_core::ids::{
@@ -23,7 +23,7 @@ use palisade_core::payload::Payload;
 use palisade_core::token::{Token, TokenBase};
 
 /// Number of kinds of commands.
-pub(super) const KINDS: usize = 29;
+pub(super) const KINDS: usize = 32;
 
 /// Numbers the kinds of commands. If you add a command, this `match` doesn't compile until you give it a number. Raise `KINDS`
 /// as well. Then `every_kind_of_command_has_a_sample` fails until you add a sample.
@@ -58,6 +58,9 @@ pub(super) fn kind(envelope: &Envelope) -> usize {
         Command::Restore(_) => 26,
         Command::RecordReports(_) => 27,
         Command::ReopenSession(_) => 28,
+        Command::StartEpoch(_) => 29,
+        Command::BootstrapClosed(_) => 30,
+        Command::FinishRestore => 31,
     }
 }
 
@@ -189,6 +192,12 @@ pub(super) fn commands() -> Vec<(String, Envelope)> {
                 ttl: Millis(10_000),
             }),
         ),
+        ("start_epoch", Command::StartEpoch(StartEpoch { time: WallTime(1_900_000_000_000_000) })),
+        (
+            "bootstrap_closed",
+            Command::BootstrapClosed(Bootstrap { version: ClusterVersion(8), ..bootstrap() }),
+        ),
+        ("finish_restore", Command::FinishRestore),
         ("record_reports", super::reports::command()),
         ("expire_sessions", Command::ExpireSessions(expire)),
         (

@@ -236,6 +236,12 @@ fn lines(output: Output, status: &v1::GetStatusResponse) -> String {
     format!("{}\n{}", summary(output, status), COLUMNS.table(rows))
 }
 
+/// Returns the highest position that any node has reached. No fencing token is higher.
+pub(super) fn last_position(status: &v1::GetStatusResponse) -> u64 {
+    // During a rolling upgrade, nodes of 0.5.0 report no position, and the cluster has no epochs yet.
+    status.nodes.iter().map(|node| node.position).fold(status.token_base + committed(status), u64::max)
+}
+
 /// Returns the node's release as its `--version` prints it.
 fn release(node: &v1::Node) -> String {
     match node.commit.as_str() {

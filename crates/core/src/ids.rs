@@ -24,8 +24,12 @@ macro_rules! number {
 }
 
 number! {
-    /// The index of an entry in the replicated log, without the token base.
+    /// The index of an entry as the lock table counts it, without the token base. It skips numbers whenever an epoch starts.
     LogIndex
+}
+number! {
+    /// The index of an entry as Raft counts it, without gaps. Only `LockTable::apply_entry` turns it into a [`LogIndex`].
+    RaftIndex
 }
 number! {
     /// A session ID: the index of the log entry that opened the session, plus the token base.
@@ -50,7 +54,7 @@ number! {
 number! {
     /// Wall clock time in microseconds since 1970.
     ///
-    /// Leases and lock-delays don't depend on it. It is shown to people, and determines the first tokens of a new cluster. After
+    /// Leases and lock-delays don't depend on it. It is shown to people, and determines the first tokens of each epoch. After
     /// a restart or a restore, it also determines how long a principal's previous credential stays valid.
     WallTime
 }

@@ -4,9 +4,8 @@
 //! the index of the log entry that started it (docs/internals/spec.md, section 2). Two tenures of one slot never have the same
 //! token, because an entry starts at most one tenure of each slot.
 //!
-//! The token base is the time at which the cluster was bootstrapped. So if a cluster loses all its data and is bootstrapped
-//! again, its tokens are still higher than before, provided that the clock was right both times. After the bootstrap,
-//! only the log determines the order of tokens.
+//! The token base is the time at which the cluster was bootstrapped, and each leader moves the index forward to the current time
+//! (`table/start_epoch.rs`). So tokens keep rising even if a cluster loses its data or is rolled back to older disks.
 
 use std::fmt;
 
@@ -15,7 +14,7 @@ use serde::{Deserialize, Deserializer, Serialize, de};
 use crate::ids::{LogIndex, WallTime};
 use crate::limits::{TOKEN_BASE_MAX, TOKEN_MAX};
 
-/// The base is a multiple of 0.1 s, so the last five digits of the first tokens are their log indexes.
+/// The base is a multiple of 0.1 s.
 const BASE_STEP_US: u64 = 100_000;
 
 /// The number that is added to a log index to get a token.

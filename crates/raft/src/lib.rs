@@ -51,6 +51,7 @@ pub use error::{
 };
 pub use flush_meter::{FlushMeter, FlushTimes};
 pub use network::credentials::{Credentials, Stranger};
+pub use palisade_core::ids::RaftIndex;
 pub use raft_replica::Replica;
 pub use raft_replica::members::{Follower, Members};
 pub use replay::replay;

@@ -2,7 +2,7 @@
 //! quorum.
 
 use openraft::EntryPayload;
-use palisade_core::ids::LogIndex;
+use palisade_core::ids::RaftIndex;
 use palisade_core::table::LockTable;
 
 use crate::codec::log::decode_command;
@@ -39,7 +39,7 @@ pub fn replay(engine: &dyn Engine, snapshots: &dyn SnapshotStore) -> Result<Lock
         let records = engine.read(next..last + 1, READ_BYTES);
         for record in records.map_err(|source| OpenError::io(engine.path(), source))? {
             if let EntryPayload::Normal(command) = record.to_entry(next).map_err(unreadable)?.payload {
-                table.apply(LogIndex(next), &decode_command(&command.bytes).map_err(unreadable)?);
+                table.apply_entry(RaftIndex(next), &decode_command(&command.bytes).map_err(unreadable)?);
             }
             next += 1;
         }

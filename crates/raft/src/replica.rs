@@ -10,12 +10,14 @@ use std::time::Duration;
 
 use palisade_core::access::Caller;
 use palisade_core::command::{Command, Envelope};
-use palisade_core::ids::{ClusterName, LogIndex, NodeId, SessionId, Term, WallTime};
+use palisade_core::ids::{ClusterName, LogIndex, NodeId, RaftIndex, SessionId, Term, WallTime};
 use palisade_core::reply::{Applied, EntryMeta, Reply};
 use palisade_core::table::LockTable;
 use palisade_host::SharedNet;
+use palisade_proto::raft::v1::InitWish;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use crate::test_setting::test_setting;
 
@@ -84,6 +86,8 @@ pub struct Introduction {
     pub peer_address: String,
     /// The tokens of a new cluster start above this number.
     pub tokens_above: u64,
+    /// An admin's request to create the cluster, and when it lapses.
+    pub init: Option<(InitWish, Instant)>,
 }
 
 impl ReplicaConfig {
@@ -251,13 +255,13 @@ pub struct RaftStatus {
     /// `None` if this node knows no leader of the term.
     pub leader: Option<NodeId>,
     /// The last entry of the log. This index and the next three are 0 if there is no such entry.
-    pub last_log: LogIndex,
+    pub last_log: RaftIndex,
     /// The last entry that this node knows to be committed.
-    pub committed: LogIndex,
+    pub committed: RaftIndex,
     /// The last entry that was applied to the table.
-    pub applied: LogIndex,
+    pub applied: RaftIndex,
     /// The last entry that the newest snapshot covers.
-    pub snapshot: LogIndex,
+    pub snapshot: RaftIndex,
     /// The last entry that the leader has reported as committed. This node may not have it yet.
-    pub leader_committed: LogIndex,
+    pub leader_committed: RaftIndex,
 }

@@ -31,7 +31,7 @@ impl Seed {
         snapshots: &dyn SnapshotStore,
     ) -> Result<(), OpenError> {
         let failed = |source| OpenError::io(engine.path(), source);
-        let last = LogPoint { term: self.term.0, index: self.table.header().applied.0 };
+        let last = LogPoint { term: self.term.0, index: self.table.raft_index().0 };
         let nodes: BTreeMap<_, _> = self.voters.iter().map(|(id, node)| (id.0, node.clone())).collect();
         let first = nodes.keys().next().copied().unwrap_or_default();
         let members = Membership::new(vec![nodes.keys().copied().collect()], nodes);

@@ -15,8 +15,7 @@ use std::sync::Arc;
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
-use palisade_core::command::Command;
-use palisade_core::ids::LogIndex;
+use palisade_core::ids::RaftIndex;
 use palisade_core::reply::EntryMeta;
 use palisade_core::table::LockTable;
 use parking_lot::Mutex;
@@ -122,12 +121,12 @@ impl StateMachine {
         let envelope = decode_command(&command.bytes)
             .inspect_err(|why| self.shared.fail_if_too_old(why))
             .map_err(io::Error::other)?;
-        let index = LogIndex(index);
-        let at = EntryMeta { index, wall: envelope.wall, node: envelope.node };
         let mut table = self.shared.table.lock();
-        let applied = table.apply(index, &envelope);
+        let applied = table.apply_entry(RaftIndex(index), &envelope);
+        let index = table.header().applied;
+        let at = EntryMeta { index, wall: envelope.wall, node: envelope.node };
         self.observer.get_mut().applied(at, &envelope, &applied, &table);
-        if matches!(envelope.command, Command::Bootstrap(_)) {
+        if envelope.command.as_bootstrap().is_some() {
             self.credentials.record(&table, &self.membership);
         }
         Ok(Committed { index, reply: applied.reply, renewed: applied.renewed })

@@ -49,7 +49,10 @@ fn request<T>(message: T, [from, to]: [u64; 2]) -> Request<T> {
 
 /// Encodes the Raft vote request of a candidate with an empty log.
 fn vote(term: u64, candidate: u64) -> Body {
-    Body { body: [&[1][..], &term.to_le_bytes(), &[1], &candidate.to_le_bytes(), &[0, 0, 0]].concat().into() }
+    Body {
+        body: [&[1][..], &term.to_le_bytes(), &[1], &candidate.to_le_bytes(), &[0, 0, 0]].concat().into(),
+        wall_us: 0,
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

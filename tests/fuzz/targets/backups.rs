@@ -29,7 +29,7 @@ pub(super) fn run(input: &[u8]) -> Accepted {
         let text = line.to_json();
         assert_eq!(Line::parse(&text).expect("the program's own line").to_json(), text);
         if line.to_item(NOW).expect("the parser has checked the item").is_some() {
-            let request = v1::RestoreRequest { lines: vec![text] };
+            let request = v1::RestoreRequest { lines: vec![text], finishes: false };
             let command = backup::restore(Principal::root(), &request, NOW).expect("a checked line");
             scenario::apply(&mut table, &scenario::envelope(command));
         }

@@ -36,7 +36,7 @@ pub(super) fn run(input: &[u8]) -> Accepted {
 fn decode(bytes: &[u8]) -> Option<Envelope> {
     let envelope = decode_command(bytes).ok()?;
     let version = match &envelope.command {
-        Command::Bootstrap(bootstrap) => bootstrap.version,
+        Command::Bootstrap(bootstrap) | Command::BootstrapClosed(bootstrap) => bootstrap.version,
         Command::SetVersion(set) => set.version,
         _ => ClusterVersion::CURRENT,
     };

@@ -66,6 +66,7 @@ pub(crate) async fn start_nodes(
         }
         nodes.push(Node::start(config, Host::system()).await?);
     }
+    nodes[0].init().await.map_err(anyhow::Error::msg)?;
     while !nodes.iter().all(Node::is_ready) {
         sleep(Duration::from_millis(20)).await;
     }

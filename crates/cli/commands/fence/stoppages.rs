@@ -152,11 +152,10 @@ impl Findings<'_> {
             ));
         }
         // A job opens its session before it acquires, so its token is at least 2 above the last entry.
-        let Some(last) = cluster.nodes.iter().map(|node| node.committed).max().filter(|_| cluster.serving)
-        else {
+        if !cluster.serving {
             return;
-        };
-        let next = cluster.token_base + last + 2;
+        }
+        let next = crate::commands::status::last_position(cluster) + 2;
         for (_, lock, mark) in
             marks.iter().filter(|(cluster, _, mark)| cluster == id && mark.cast_unsigned() > next)
         {

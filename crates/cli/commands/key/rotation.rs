@@ -20,7 +20,7 @@ use serde_json::json;
 
 use crate::args::{Format, Globals};
 use crate::cluster::endpoints::check_reachable;
-use crate::commands::status::committed;
+use crate::commands::status::last_position;
 use crate::exit::Exit;
 use crate::exit::failure::Failure;
 
@@ -98,7 +98,7 @@ impl KeyUsers {
                 anyhow!("the key belongs to the cluster {ours}, but the context to {theirs}; pass --context");
             return Err(Failure::new(Exit::USAGE, error));
         }
-        let last_grant_index = status.token_base + committed(&status);
+        let last_grant_index = last_position(&status);
         Ok(Self {
             nodes: status.nodes,
             principals: client.principals().await?,

@@ -114,6 +114,13 @@ pub enum Command {
     /// Like `OpenSession`, but it also accepts a retired key. No node proposes it, but stored logs contain it. Needs
     /// [`ClusterVersion::REOPENS_SESSIONS`].
     ReopenSession(OpenSession),
+    /// Moves the table's numbering forward to the current time. Proposed by each leader before it serves. This command and the
+    /// next two need [`ClusterVersion::HAS_EPOCHS`].
+    StartEpoch(StartEpoch),
+    /// Like `Bootstrap`, but no session can open until `FinishRestore`.
+    BootstrapClosed(Bootstrap),
+    /// Opens a cluster that was created by `BootstrapClosed`. An admin command.
+    FinishRestore,
 }
 
 /// Creates the cluster.
@@ -147,7 +154,7 @@ pub struct ClusterVersion(pub u8);
 
 impl ClusterVersion {
     /// The newest version that this build supports. It supports all earlier ones as well.
-    pub const CURRENT: Self = Self(7);
+    pub const CURRENT: Self = Self(8);
     /// No cluster may have this version. The release 6f68d71 used its number for another format.
     pub const UNUSED: Self = Self(2);
     /// From this version on, a checkpoint stays until a holder deletes it, and the resources of a lock-delay rule count for a
@@ -165,6 +172,9 @@ impl ClusterVersion {
     pub const HAS_JOB_DETAILS: Self = Self(6);
     /// From this version on, jobs keep their month keys and have a timeline (`job_timeline.rs`), and backups contain whole jobs.
     pub const HAS_JOB_TIMELINES: Self = Self(7);
+    /// From this version on, each leader starts an epoch (`table/start_epoch.rs`), a new cluster can stay closed until its backups
+    /// are restored, and a restore merges the keys of jobs.
+    pub const HAS_EPOCHS: Self = Self(8);
 }
 
 /// Starts a new lease epoch at the index of this entry. A repeated command with the same fields has no
@@ -177,6 +187,13 @@ pub struct LeaderReady {
     /// Chosen at random when the leader's process started. It distinguishes the process from an earlier one of the
     /// same node, whose timers are gone.
     pub nonce: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StartEpoch {
+    /// A time that the clocks of a majority of the voters have reached. The envelope's time won't do, because a single clock that
+    /// is years ahead would then move all tokens there for good.
+    pub time: WallTime,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -253,6 +270,9 @@ impl Command {
             Self::SetCheckpoint(set) => Some(set.acquisition.session),
             Self::ReportProgress(report) => Some(report.acquisition.session),
             Self::Bootstrap(_)
+            | Self::BootstrapClosed(_)
+            | Self::FinishRestore
+            | Self::StartEpoch(_)
             | Self::LeaderReady(_)
             | Self::OpenSession(_)
             | Self::ReopenSession(_)
@@ -277,10 +297,21 @@ impl Command {
         }
     }
 
+    /// Returns the settings of the new cluster, if this command creates one.
+    pub fn as_bootstrap(&self) -> Option<&Bootstrap> {
+        if let Self::Bootstrap(bootstrap) | Self::BootstrapClosed(bootstrap) = self {
+            Some(bootstrap)
+        } else {
+            None
+        }
+    }
+
     /// Returns the name of the command, as used in logs and metrics.
     pub fn name(&self) -> &'static str {
         match self {
-            Self::Bootstrap(_) => "bootstrap",
+            Self::Bootstrap(_) | Self::BootstrapClosed(_) => "bootstrap",
+            Self::FinishRestore => "finish_restore",
+            Self::StartEpoch(_) => "start_epoch",
             Self::LeaderReady(_) => "leader_ready",
             Self::OpenSession(_) | Self::ReopenSession(_) => "open_session",
             Self::CloseSession(_) => "close_session",

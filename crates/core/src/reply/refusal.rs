@@ -73,7 +73,7 @@ pub enum Refusal {
         limit: LimitName,
         max: u64,
     },
-    /// The cluster hasn't been bootstrapped yet.
+    /// The cluster hasn't been bootstrapped yet, or is closed until its backups are restored.
     NotBootstrapped,
     /// Waiting would complete a deadlock.
     WouldDeadlock(Deadlock),

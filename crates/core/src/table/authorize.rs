@@ -146,6 +146,9 @@ impl Command {
             | Self::Restore(_)
             | Self::SetVersion(_)
             | Self::Bootstrap(_)
+            | Self::BootstrapClosed(_)
+            | Self::FinishRestore
+            | Self::StartEpoch(_)
             | Self::LeaderReady(_)
             | Self::ExpireSessions(_)
             | Self::ExpireUnnotified(_)

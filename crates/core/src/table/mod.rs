@@ -53,6 +53,7 @@ mod set_version;
 mod sharded;
 mod slot_memories;
 mod slot_order;
+mod start_epoch;
 mod stored;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -127,6 +128,12 @@ pub struct LockTable {
     runs: Arc<Runs>,
     #[serde(skip)]
     jobs: Arc<Jobs>,
+    /// The difference between the table's index of an entry and Raft's (`start_epoch.rs`).
+    #[serde(skip)]
+    skipped: u64,
+    /// True between the commands `BootstrapClosed` and `FinishRestore`.
+    #[serde(skip)]
+    is_closed: bool,
 }
 
 /// A count of minutes: the leader writes a `Tick` command once a minute. A new leader uses the count to find out how
@@ -261,12 +268,14 @@ impl LockTable {
             reports: Arc::default(),
             runs: Arc::default(),
             jobs: Arc::default(),
+            skipped: 0,
+            is_closed: false,
         };
         table.use_version(ClusterVersion::CURRENT);
         table
     }
 
-    /// Applies one committed entry and returns its result.
+    /// Applies one committed entry and returns its result. A node calls this through [`apply_entry`](Self::apply_entry).
     ///
     /// # Panics
     ///
@@ -314,8 +323,15 @@ impl LockTable {
     fn dispatch(&mut self, ctx: &mut ApplyContext, command: &Command) -> Reply {
         match command {
             Command::Bootstrap(bootstrap) => self.bootstrap(ctx, bootstrap),
+            Command::BootstrapClosed(bootstrap) => self.bootstrap_closed(ctx, bootstrap),
             Command::LeaderReady(ready) => self.leader_ready(ctx, ready),
             _ if self.header.identity.is_none() => Reply::Refused(Refusal::NotBootstrapped),
+            Command::OpenSession(_) | Command::ReopenSession(_) if self.is_closed => {
+                Reply::Refused(Refusal::NotBootstrapped)
+            }
+            Command::FinishRestore => self.finish_restore(),
+            // Its only effect is the index that `apply_entry` has chosen.
+            Command::StartEpoch(_) => Reply::Done,
             Command::SetVersion(set) => self.set_version(ctx, set),
             Command::OpenSession(open) => self.open_session(ctx, open),
             Command::ReopenSession(open) => self.reopen_session(ctx, open),

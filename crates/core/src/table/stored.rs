@@ -1,5 +1,6 @@
 //! Encodes the table. What later cluster versions have added follows the fields of the first one: the runs from version 4 on, the
-//! jobs from 5 on, the lasting part of the history and the details of jobs from 6 on, and the timelines of jobs from 7 on.
+//! jobs from 5 on, the lasting part of the history and the details of jobs from 6 on, the timelines of jobs from 7 on, and the
+//! skipped indexes and the closed state from 8 on.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -38,6 +39,7 @@ impl Serialize for LockTable {
             self.history.lasting.is_some(),
             self.has_job_details(),
             self.has_job_timelines(),
+            self.has_epochs(),
         ];
         let mut parts = serializer.serialize_tuple(1 + additions.map(usize::from).iter().sum::<usize>())?;
         parts.serialize_element(&CommonFields(self))?;
@@ -56,13 +58,16 @@ impl Serialize for LockTable {
         if self.has_job_timelines() {
             parts.serialize_element(&job_parts(&self.jobs, Jobs::timeline))?;
         }
+        if self.has_epochs() {
+            parts.serialize_element(&(self.skipped, self.is_closed))?;
+        }
         parts.end()
     }
 }
 
 impl<'de> Deserialize<'de> for LockTable {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_tuple(6, TableVisitor)
+        deserializer.deserialize_tuple(7, TableVisitor)
     }
 }
 
@@ -95,6 +100,10 @@ impl<'de> Visitor<'de> for TableVisitor {
         if table.has_job_timelines() {
             let timelines = parts.next_element()?.ok_or_else(|| Error::invalid_length(5, &self))?;
             add_job_parts(&mut table, timelines, |job| &mut job.timeline);
+        }
+        if table.has_epochs() {
+            (table.skipped, table.is_closed) =
+                parts.next_element()?.ok_or_else(|| Error::invalid_length(6, &self))?;
         }
         Ok(table)
     }

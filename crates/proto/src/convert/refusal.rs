@@ -104,9 +104,13 @@ pub fn refusal(refusal: &Refusal) -> v1::Error {
             .error(format!("there is no principal {name}; `palisade access` lists all of them")),
         Refusal::PrincipalExists(name) => ErrorName::PrincipalExists
             .error(format!("{name} exists already; `palisade access renew {name}` issues a new access token")),
-        Refusal::NotBootstrapped => ErrorName::NotBootstrapped
-            .error("the cluster has not been bootstrapped yet; start all its initial members"),
+        Refusal::NotBootstrapped => not_bootstrapped(),
     }
+}
+
+pub fn not_bootstrapped() -> v1::Error {
+    ErrorName::NotBootstrapped
+        .error("the cluster serves nobody until an admin's `palisade init` has finished")
 }
 
 pub fn session_unknown() -> v1::Error {

@@ -43,6 +43,8 @@ pub fn encode_command(envelope: &Envelope) -> Bytes {
     let version = match &envelope.command {
         Command::SetVersion(set) => set.version.0.max(FIRST_VERSION),
         Command::Bootstrap(bootstrap) => bootstrap.version.0.max(FIRST_VERSION),
+        Command::BootstrapClosed(bootstrap) => bootstrap.version.max(ClusterVersion::HAS_EPOCHS).0,
+        Command::StartEpoch(_) | Command::FinishRestore => ClusterVersion::HAS_EPOCHS.0,
         Command::ReopenSession(_) => ClusterVersion::REOPENS_SESSIONS.0,
         Command::Restore(restore) if restore.has_jobs() => ClusterVersion::HAS_JOB_TIMELINES.0,
         _ => FIRST_VERSION,

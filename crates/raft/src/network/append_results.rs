@@ -1,5 +1,6 @@
 //! Reads a follower's responses to log entries, and notices when they stop.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::LogIdOptionExt;
@@ -10,12 +11,15 @@ use tokio::time::{Instant, timeout_at};
 use tonic::Streaming;
 
 use super::append_pacing::PendingRequests;
+use super::clocks::PeerClocks;
 use crate::codec::peer::decode_message;
 use crate::types::{AppendResult, RpcError};
 
 /// The results of the requests on one stream.
 pub(super) struct AppendResults {
     pub(super) inbound: Streaming<Body>,
+    pub(super) target: u64,
+    pub(super) clocks: Arc<PeerClocks>,
     pub(super) pending: PendingRequests,
     /// How long the follower may send no response while a request is pending.
     pub(super) stalled: Duration,
@@ -53,6 +57,7 @@ impl AppendResults {
             match timeout_at(until, self.inbound.message()).await {
                 Ok(Ok(Some(response))) => {
                     self.pending.completed();
+                    self.clocks.record(self.target, &response);
                     return Some(decode_result(&response));
                 }
                 Ok(Ok(None)) if self.pending.oldest().is_none() => return None,

@@ -14,6 +14,7 @@ use palisade_host::mismatch::{self, Protocol};
 use palisade_host::{BoxFuture, channel};
 use palisade_proto::raft::v1::peer_client::PeerClient;
 use palisade_proto::raft::v1::{IdentifyRequest, IdentifyResponse};
+use tokio::time::Instant;
 use tonic::{Code, Request, Status};
 
 use crate::error::IdentifyError;
@@ -152,6 +153,9 @@ impl Replica {
             // the caller's disk is an old copy. Only committed entries count, because a later leader may have removed
             // the others from the caller's log.
             confirmed: matched.map_or(0, |matched| matched.min(status.committed).0),
+            committed: status.committed.0,
+            init: introduction.init.filter(|(_, until)| Instant::now() < *until).map(|(wish, _)| wish),
+            newest_version: crate::newest_version().0.into(),
         }
     }
 }

@@ -10,6 +10,7 @@ mod append_pacing;
 mod append_results;
 mod caller;
 pub(crate) mod client;
+pub(crate) mod clocks;
 pub(crate) mod credentials;
 pub(crate) mod directory;
 mod identify;

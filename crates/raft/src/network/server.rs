@@ -25,10 +25,12 @@ use crate::codec::snapshot::decode_snapshot_meta;
 use crate::codec::wire::{Message, name_transferring_leader};
 use crate::raft_replica::Replica;
 use crate::snapshot_data::SnapshotData;
-use crate::types::{Snapshot, Types, Vote};
+use crate::types::{AppendRequest, LogId, Snapshot, Types, Vote};
 
 /// Maximum size of a snapshot in bytes.
 const SNAPSHOT_BYTES_MAX: u64 = 8 << 30;
+const ROLLED_BACK: &str = "the leader lacks entries that this node has committed, so the other nodes were restored from older \
+    disks; move this node's data directory away and start it again, so that it joins as a new node";
 
 type RpcResult<T> = Result<Response<T>, Status>;
 
@@ -64,6 +66,10 @@ impl PeerService {
         }
         Ok(message)
     }
+
+    fn response(&self, message: &impl Message) -> RpcResult<Body> {
+        Ok(Response::new(body(&self.replica, message)))
+    }
 }
 
 /// Returns the error for a message that can't be decoded, and logs it once.
@@ -75,8 +81,16 @@ fn stopped(fatal: Fatal<Types>) -> Status {
     Status::unavailable(format!("this node has stopped: {fatal}"))
 }
 
-fn response(message: &impl Message) -> RpcResult<Body> {
-    Ok(Response::new(Body { body: encode_message(message) }))
+fn body(replica: &Replica, message: &impl Message) -> Body {
+    Body { body: encode_message(message), wall_us: replica.wall_micros() }
+}
+
+/// Returns whether a leader's log differs from the entries that this node has committed. Raft rules that out, unless a majority of
+/// the disks was rolled back. openraft doesn't check it, and this node's lock table would silently diverge.
+fn contradicts(append: &AppendRequest, committed: Option<LogId>) -> bool {
+    let Some(committed) = committed else { return false };
+    let ids = append.prev_log_id.into_iter().chain(append.entries.iter().map(|entry| entry.log_id));
+    ids.take_while(|id| id.index <= committed.index).any(|id| id > committed)
 }
 
 #[tonic::async_trait]
@@ -92,16 +106,22 @@ impl Peer for PeerService {
             let bytes = message.body.len() as u64;
             let append = decode_append(message.body).map_err(|why| invalid_message(&replica, &why)).ok()?;
             replica.check_vote(from, &append.vote).ok()?;
+            if append.vote.leader_id().term >= replica.leadership().borrow().term.0
+                && contradicts(&append, replica.directory().local_committed())
+            {
+                replica.credentials().reject(ROLLED_BACK.to_owned());
+                return None;
+            }
             if !append.entries.is_empty() {
                 replica.compaction().slow_down(bytes).await;
             }
             Some((append, (messages, replica)))
         });
-        let contact = self.replica.leader_contact().clone();
+        let replica = self.replica.clone();
         let responses = self.replica.raft().stream_append(appends).map(move |result| {
             let result = result.map_err(stopped)?;
-            contact.record(&result);
-            Ok(Body { body: encode_message(&result) })
+            replica.leader_contact().record(&result);
+            Ok(body(&replica, &result))
         });
         Ok(Response::new(Box::pin(responses)))
     }
@@ -111,7 +131,7 @@ impl Peer for PeerService {
             self.admit_election_request(request, |request: &VoteRequest<Types>| &request.vote)?;
         name_transferring_leader(&mut request, self.replica.raft().metrics().borrow_watched().vote);
         let result = self.replica.raft().vote(request).await;
-        response(&result.map_err(|error| Status::unavailable(error.to_string()))?)
+        self.response(&result.map_err(|error| Status::unavailable(error.to_string()))?)
     }
 
     async fn pre_vote(&self, request: Request<Body>) -> RpcResult<Body> {
@@ -120,12 +140,12 @@ impl Peer for PeerService {
         let mut result = result.map_err(|error| Status::unavailable(error.to_string()))?;
         // Ask only now, because openraft may have been storing a vote when the request arrived.
         result.vote_granted &= self.replica.elections().may_grant(&request);
-        response(&result)
+        self.response(&result)
     }
 
     async fn transfer_leader(&self, request: Request<Body>) -> RpcResult<Body> {
         let request = self.admit_election_request(request, TransferLeaderRequest::<Types>::from_leader)?;
-        response(&self.replica.raft().handle_transfer_leader(request).await.map_err(stopped)?)
+        self.response(&self.replica.raft().handle_transfer_leader(request).await.map_err(stopped)?)
     }
 
     async fn snapshot(&self, request: Request<Streaming<Body>>) -> RpcResult<Body> {
@@ -141,7 +161,9 @@ impl Peer for PeerService {
             invalid_message(&self.replica, &why)
         })?;
         let snapshot = Snapshot { meta, snapshot: SnapshotData::in_memory(snapshot) };
-        response(&self.replica.raft().install_full_snapshot(head.vote.0, snapshot).await.map_err(stopped)?)
+        self.response(
+            &self.replica.raft().install_full_snapshot(head.vote.0, snapshot).await.map_err(stopped)?,
+        )
     }
 
     async fn identify(&self, request: Request<IdentifyRequest>) -> RpcResult<IdentifyResponse> {

@@ -45,7 +45,7 @@ fn parts(vote: Vote, snapshot: Bytes) -> impl Stream<Item = Body> + Send + 'stat
         checksum.update(&chunk);
         Some((SnapshotPart::Chunk(chunk), Some((snapshot, checksum))))
     });
-    stream::iter([head]).chain(chunks).map(|part| Body { body: encode_part(&part) })
+    stream::iter([head]).chain(chunks).map(|part| Body { body: encode_part(&part), wall_us: 0 })
 }
 
 #[cfg(test)]

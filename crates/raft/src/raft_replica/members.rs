@@ -10,7 +10,7 @@ use std::time::Duration;
 use openraft::raft::Precondition;
 use openraft::type_config::async_runtime::watch::WatchReceiver;
 use openraft::{ChangeMembers, Instant as _};
-use palisade_core::ids::{LogIndex, NodeId};
+use palisade_core::ids::{NodeId, RaftIndex};
 use palisade_host::BoxFuture;
 
 use super::{PROPOSE_WAIT, Replica};
@@ -39,7 +39,7 @@ pub struct Members {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Follower {
     /// The last entry that the member has confirmed.
-    pub matched: Option<LogIndex>,
+    pub matched: Option<RaftIndex>,
     /// The age of the last message that the member has answered.
     pub silence: Option<Duration>,
 }
@@ -74,7 +74,7 @@ impl Replica {
         let others = metrics.replication.iter().flatten().filter(|(id, _)| **id != self.inner.node.0);
         let followers = others.map(|(id, matched)| {
             let answered = metrics.heartbeat.as_ref().and_then(|all| all.get(id)?.as_ref());
-            let matched = matched.map(|entry| LogIndex(entry.index));
+            let matched = matched.map(|entry| RaftIndex(entry.index));
             (NodeId(*id), Follower { matched, silence: answered.map(|at| at.elapsed()) })
         });
         followers.collect()
@@ -113,10 +113,10 @@ impl Replica {
     ///
     /// [`Replica::status`] can lag behind, but this index includes every entry that this process has confirmed to a
     /// leader. So if a leader knows of a higher confirmed and committed index, this node has lost entries.
-    pub fn log_end(&self) -> LogIndex {
+    pub fn log_end(&self) -> RaftIndex {
         let (status, confirmed) =
             (self.status(), self.inner.leader_contact.matched().map_or(0, |(_, index)| index));
-        status.last_log.max(status.applied).max(LogIndex(confirmed))
+        status.last_log.max(status.applied).max(RaftIndex(confirmed))
     }
 
     /// Stops this node from voting and from starting elections, until `resume_voting`.
@@ -131,6 +131,12 @@ impl Replica {
     pub fn resume_voting(&self) {
         self.inner.may_vote.store(true, Ordering::Relaxed);
         self.inner.raft.runtime_config().elect(true);
+    }
+
+    /// Lets this node vote, but keeps it from starting elections, until `resume_voting`.
+    pub fn only_vote(&self) {
+        self.inner.may_vote.store(true, Ordering::Relaxed);
+        self.inner.raft.runtime_config().elect(false);
     }
 
     pub(crate) fn may_vote(&self) -> bool {

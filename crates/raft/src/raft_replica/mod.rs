@@ -6,12 +6,14 @@
 //!
 //! - `start` reads the storage and starts openraft.
 //! - `admission` limits the memory of pending commands.
+//! - `epochs` moves the table's numbering forward to the time of a majority.
 //! - `leader_change` replaces a leader quickly, and `leader_contact` remembers what a follower has confirmed.
 //! - `quorum` says how recently a majority has confirmed the leader.
 //! - `members` reads and changes the members.
 //! - `watch` publishes the current leader, and the failure of the replica.
 
 pub(crate) mod admission;
+mod epochs;
 mod leader_change;
 mod leader_contact;
 pub(crate) mod members;
@@ -30,14 +32,17 @@ use openraft::ServerState;
 use openraft::errors::{InitializeError, RaftError};
 use openraft::type_config::async_runtime::watch::WatchReceiver;
 use palisade_core::command::{Command, Envelope};
-use palisade_core::ids::{LogIndex, NodeId, Term, WallTime};
+use palisade_core::ids::{NodeId, RaftIndex, Term, WallTime};
 use palisade_core::table::LockTable;
 use palisade_host::{BoxFuture, Host, SharedClock, SharedNet};
+use palisade_proto::raft::v1::InitWish;
 use parking_lot::Mutex;
 use tokio::sync::watch as tokio_watch;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 use self::admission::Admission;
+use self::epochs::Epochs;
 use self::leader_contact::LeaderContact;
 use crate::codec::log::{COMMAND_BYTES_MAX, encode_command};
 use crate::compaction::Compaction;
@@ -80,6 +85,7 @@ struct Inner {
     net: SharedNet,
     timeouts: Timeouts,
     elections: Arc<Elections>,
+    epochs: Epochs,
     admission: Admission,
     compaction: Arc<Compaction>,
     leadership: tokio_watch::Receiver<Leadership>,
@@ -129,6 +135,7 @@ impl Replica {
     pub fn submit(&self, proposals: Vec<Proposal>) -> BoxFuture<'_, Result<(), Stopped>> {
         Box::pin(async move {
             self.wait_for_lease().await;
+            self.wait_if_clock_jumped().await;
             let wall = WallTime(self.inner.clock.wall_micros());
             for Proposal { command, caller, sink } in proposals {
                 let bytes = encode_command(&Envelope { wall, node: self.inner.node, command, caller });
@@ -200,7 +207,7 @@ impl Replica {
     pub fn status(&self) -> RaftStatus {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let index = |id: &Option<crate::types::LogId>| LogIndex(id.map_or(0, |id| id.index));
+        let index = |id: &Option<crate::types::LogId>| RaftIndex(id.map_or(0, |id| id.index));
         RaftStatus {
             term: Term(metrics.vote.leader_id().term),
             role: match metrics.state {
@@ -210,9 +217,9 @@ impl Replica {
                 ServerState::Learner | ServerState::Shutdown => Role::Learner,
             },
             leader: metrics.current_leader.map(NodeId),
-            last_log: LogIndex(metrics.last_log_index.unwrap_or(0)),
+            last_log: RaftIndex(metrics.last_log_index.unwrap_or(0)),
             committed: index(&metrics.local_committed),
-            applied: LogIndex(*self.inner.shared.applied.borrow()),
+            applied: RaftIndex(*self.inner.shared.applied.borrow()),
             snapshot: index(&metrics.snapshot),
             leader_committed: index(&metrics.cluster_committed),
         }
@@ -259,6 +266,11 @@ impl Replica {
     /// They come from the server's configuration.
     pub fn set_introduction(&self, introduction: Introduction) {
         *self.inner.introduction.lock() = introduction;
+    }
+
+    /// Tells the nodes that call [`identify`](Self::identify) during the next `time` that an admin wants the cluster created.
+    pub fn announce_init(&self, wish: InitWish, time: Duration) {
+        self.inner.introduction.lock().init = Some((wish, Instant::now() + time));
     }
 
     pub(crate) fn wall_micros(&self) -> u64 {

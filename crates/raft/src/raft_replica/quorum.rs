@@ -25,7 +25,7 @@ impl Replica {
     /// here.
     ///
     /// This is Raft's ReadIndex protocol (Ongaro 2014, section 6.4), which doesn't rely on clocks. `wait` is the
-    /// timeout for the majority. Returns the read index: all entries up to it are applied.
+    /// timeout for the majority. Returns the table's index of the last applied command.
     pub fn confirm_leadership(&self, wait: Duration) -> BoxFuture<'_, Result<LogIndex, ConfirmError>> {
         Box::pin(async move {
             if self.inner.is_silent.load(Ordering::Relaxed) {
@@ -45,13 +45,9 @@ impl Replica {
                 Err(RaftError::Fatal(_)) => return Err(Stopped.into()),
             };
             let mut applied = self.inner.shared.applied.subscribe();
-            match tokio::time::timeout(
-                wait * APPLY_WAIT_FACTOR,
-                applied.wait_for(|applied| *applied >= index),
-            )
-            .await
-            {
-                Ok(Ok(_)) => Ok(LogIndex(index)),
+            let caught_up = async { applied.wait_for(|applied| *applied >= index).await.map(drop) };
+            match tokio::time::timeout(wait * APPLY_WAIT_FACTOR, caught_up).await {
+                Ok(Ok(())) => Ok(self.read(|table| table.header().applied)),
                 Ok(Err(_)) => Err(Stopped.into()),
                 Err(_) => Err(ConfirmError::NoQuorum),
             }

@@ -13,6 +13,7 @@ use palisade_host::Host;
 use parking_lot::Mutex;
 
 use super::admission::{Admission, SLOW_COMMIT};
+use super::epochs::Epochs;
 use super::silence::Silence;
 use super::watch::watch;
 use super::{Inner, Replica};
@@ -22,6 +23,7 @@ use crate::engine::{Engine, Identity, LogPoint, Recovered};
 use crate::error::{OpenError, StartError};
 use crate::log_store::LogStore;
 use crate::network::client::Peers;
+use crate::network::clocks::PeerClocks;
 use crate::network::credentials::Credentials;
 use crate::network::directory::Directory;
 use crate::replay::contradicts_snapshot;
@@ -63,7 +65,9 @@ pub(super) async fn start(
     let elections = Arc::new(Elections::new(timeouts));
     let is_cut_off = tokio::sync::watch::Sender::new(false);
     let first_offered = tokio::sync::watch::Sender::new(0);
+    let clocks = Arc::new(PeerClocks::new(host.clock.clone()));
     let peers = Peers {
+        clocks: clocks.clone(),
         first_offered: first_offered.subscribe(),
         is_cut_off: is_cut_off.subscribe(),
         directory: directory.clone(),
@@ -120,6 +124,7 @@ pub(super) async fn start(
         net: host.net,
         timeouts,
         elections,
+        epochs: Epochs::new(clocks),
         admission: Admission::new(timeouts.stretch(SLOW_COMMIT)),
         compaction,
         leadership,

@@ -15,8 +15,10 @@ use axum::http::{Extensions, HeaderMap, header};
 use axum::response::Response;
 use palisade_core::access::Caller;
 use palisade_core::ids::Principal;
+use palisade_core::table::LockTable;
 use palisade_host::Remote;
 use palisade_proto::convert::access::unauthenticated;
+use palisade_proto::convert::refusal::not_bootstrapped;
 use palisade_proto::v1;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -127,18 +129,22 @@ impl Api {
             // The generation of an access token is the token base plus the index of the log entry that issued it. If this node
             // has applied that entry and rejects the token, the token is no longer valid. Any other credential may have become
             // valid through an entry that this node lacks, such as a renewal or a restore, so the node catches up first.
-            let applied_generations = state.replica.read(|table| {
+            let (applied_generations, is_closed) = state.replica.read(|table| {
                 let header = table.header();
-                header.token_base.get()..=header.token_base.at(header.applied)
+                (header.token_base.get()..=header.token_base.at(header.applied), table.is_closed())
             });
             let is_accepted = state.accepts(caller);
-            if is_accepted
-                || caller.generation.is_some_and(|generation| applied_generations.contains(&generation))
-            {
+            let is_certain = is_accepted
+                || caller.generation.is_some_and(|generation| applied_generations.contains(&generation));
+            if is_certain && !is_closed {
                 return Ok(is_accepted);
             }
         }
         Box::pin(self.catch_up()).await?;
+        // The caller's principal may not have been restored yet, and a client gives up if its credential is rejected.
+        if state.replica.read(LockTable::is_closed) {
+            return Err(not_bootstrapped());
+        }
         Ok(state.accepts(caller))
     }
 

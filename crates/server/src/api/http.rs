@@ -251,10 +251,15 @@ pub(crate) fn error_format(request: &Request) -> fn(v1::Error) -> Response {
 }
 
 async fn health(State(api): State<Api>) -> Response {
-    let ready = api.readiness().is_ok();
+    let readiness = api.readiness();
+    let ready = readiness.is_ok();
     let status = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let leader = if api.router.reaches_leader(&api.state) { api.router.leader().name } else { String::new() };
-    document(status, JSON, &json!({ "ready": ready, "leader": leader }))
+    let mut health = json!({ "ready": ready, "leader": leader });
+    if let Err(why) = readiness {
+        health["reason"] = format!("this node {why}").into();
+    }
+    document(status, JSON, &health)
 }
 
 async fn readyz(State(api): State<Api>) -> Response {

@@ -50,7 +50,7 @@ use crate::security::access::Access::{self, Acquire, Anyone, Session, To};
 use crate::security::access::Locks::{
     Cluster, Filtered, NewSession, OfSession, One, Parts, Reported, Unsigned,
 };
-use crate::{error, watches};
+use crate::{error, members, watches};
 
 operations! {
     leader {
@@ -291,6 +291,10 @@ operations! {
         get_status: GetStatus(api, _caller, m: GetStatusRequest) -> GetStatusResponse {
             access: Access::Status, counted: Call, frequent: false,
             run: api.status(m.local),
+        }
+        init: Init(api, _caller, m: InitRequest) -> InitResponse {
+            access: To(Admin, Cluster), counted: Call, frequent: false,
+            run: async { members::init(&api.state, &m, api.readiness()) },
         }
         me: Me(api, caller, m: MeRequest) -> MeResponse {
             access: Access::Status, counted: Call, frequent: false,

@@ -92,7 +92,7 @@ impl Coordinator {
                 self.leader.clock.lock().lead(now, lease.epoch, table);
                 self.leader.rejections.reset(table.reports().clone(), table.history(), &self.state.metrics);
                 self.leader.token_base.store(table.header().token_base.get(), Ordering::Relaxed);
-                *self.state.member_progress.lock() = Progress::new(lease.epoch);
+                *self.state.member_progress.lock() = Progress::new(table.raft_index());
                 let serving = Serving { term, epoch: lease.epoch };
                 self.state.set_serving(Some(serving));
                 serving

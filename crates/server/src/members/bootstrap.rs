@@ -1,33 +1,43 @@
-//! Bootstraps a new cluster from the list of initial members.
+//! Sets the Raft members of a new cluster from the list of initial members.
 //!
-//! The cluster is created only if all listed nodes respond, all are without data, and all have the same cluster name and list. So
-//! a node that lost its data can't create a second cluster beside the first. The node whose name sorts first creates the cluster.
+//! That happens only if an admin asks for it (`init.rs`), all listed nodes respond, all are without data, and all have the same
+//! cluster name and list. So a mistaken request can't create a second cluster beside the first. The node whose name sorts first does it.
 //!
 //! The cluster may have outgrown the list. So that node first listens for an election timeout. If an existing cluster calls it
 //! meanwhile, it joins that one instead (see `join.rs`).
 //!
 //! Each node's response includes its wall clock. These times are stored with the members, and the first leader derives the token
-//! base from the latest one (see `leadership`). If a node's `--tokens-above` is higher than its clock, that value is stored
+//! base from the latest one (see `init.rs`). If a node's `--tokens-above` is higher than its clock, that value is stored
 //! instead.
 
 use std::collections::BTreeMap;
 
+use palisade_core::command::ClusterVersion;
 use palisade_core::ids::{NodeId, WallTime};
 use palisade_proto::convert::common::wall_time;
 use palisade_proto::raft::v1::IdentifyResponse;
+use palisade_proto::v1::init_response::State as InitState;
 use palisade_raft::PeerNode;
 
 use super::error::JoinError;
 use crate::config::ServerConfig;
+use crate::monitoring::vitals::Obstacle;
 use crate::node_state::NodeState;
 
 /// Maximum difference between the clocks of initial members, in microseconds. The latest clock determines the token base,
 /// which never changes. If that clock is far ahead, a cluster that replaces this one later could start with lower tokens.
 const CLOCK_DIFFERENCE_MAX: u64 = 60_000_000;
 
+const START_ALL: &str = "Start all nodes of --members, and check that they reach each other's peer ports. \
+    If a running node refuses connections, check its log and its --peer-listen.";
+const RUN_INIT: &str = "If this is a new cluster, run: palisade init. If a cluster existed here, it has lost its disks, so check \
+    that the data directories are right and mounted. If the data is gone for good: palisade help lost-quorum";
+const SYNCHRONIZE: &str = "Synchronize the clocks (NTP), and then run: palisade init";
+const UPGRADE: &str = "Start the same release on all nodes, and then run: palisade init";
+
 /// Returns the list of initial members in the form that nodes compare. It is empty if this node may only join.
 pub(super) fn list(config: &ServerConfig) -> Vec<String> {
-    if !config.join.is_empty() || config.members.iter().all(|member| member.name != config.name) {
+    if config.members.iter().all(|member| member.name != config.name) {
         return Vec::new();
     }
     let mut list: Vec<_> =
@@ -36,23 +46,45 @@ pub(super) fn list(config: &ServerConfig) -> Vec<String> {
     list
 }
 
-/// Creates the cluster if all initial members have responded and this node's name sorts first. `responses` maps peer addresses to
-/// the responses of the nodes. The caller has checked that none of these nodes has data.
+/// Creates the cluster if it is due, and returns what this node waits for. `responses` maps peer addresses to the responses of the
+/// nodes. The caller has checked that none of these nodes has data.
 pub(super) async fn attempt(
     state: &NodeState,
     responses: &BTreeMap<String, IdentifyResponse>,
-) -> Result<(), JoinError> {
+) -> Result<Obstacle, JoinError> {
     let config = &state.config;
-    let nodes = initial_members(config, responses)?;
-    let lowest = config.members.iter().map(|member| &member.name).min();
-    if nodes.len() < config.members.len() || lowest != Some(&config.name) {
-        return Ok(());
+    let is_wanted = responses.values().any(|node| node.init.is_some());
+    // The list of a node with `--join` matters only to `init`.
+    let nodes =
+        if is_wanted || config.join.is_empty() { initial_members(config, responses)? } else { Vec::new() };
+    let is_complete = nodes.len() == config.members.len();
+    if is_complete && let Some(obstacle) = unfit_member(state, &nodes) {
+        return Ok(obstacle.for_init(InitState::Refused));
     }
+    if !is_wanted {
+        return Ok(Obstacle::new("waiting for `palisade init`", RUN_INIT).for_init(InitState::Waiting));
+    }
+    let is_first = config.members.iter().all(|member| member.name >= config.name);
     let is_listening = state.uptime() < config.timing.election_timeout() && !config.is_in_one_process;
-    if is_listening {
-        return Ok(());
+    if is_complete && is_first && !is_listening {
+        set_members(state, &nodes).await;
     }
-    check_clocks(&nodes, state.keyring.key().as_ref().map(|key| key.created()))?;
+    Ok(Obstacle::new("waiting for all initial members", START_ALL))
+}
+
+fn unfit_member(state: &NodeState, nodes: &[&IdentifyResponse]) -> Option<Obstacle> {
+    if let Some(old) = nodes.iter().find(|node| node.newest_version < ClusterVersion::HAS_EPOCHS.0.into()) {
+        return Some(Obstacle::mistake(
+            format!("waiting, because {} runs an older release", old.node_name),
+            UPGRADE,
+        ));
+    }
+    let why = check_clocks(nodes, state.keyring.key().as_ref().map(|key| key.created())).err()?;
+    Some(Obstacle::mistake(format!("waiting, because {why}"), SYNCHRONIZE))
+}
+
+async fn set_members(state: &NodeState, nodes: &[&IdentifyResponse]) {
+    let config = &state.config;
     let members = nodes.iter().map(|node| {
         let member = PeerNode {
             name: node.node_name.clone(),
@@ -68,7 +100,6 @@ pub(super) async fn attempt(
         // This node has received data meanwhile, or its log has stopped.
         Err(why) => tracing::warn!(%why, "could not create the cluster"),
     }
-    Ok(())
 }
 
 /// Returns the initial members that have responded. Fails if one was started with other settings.
@@ -100,21 +131,25 @@ fn initial_members<'a>(
 }
 
 /// Fails if the clocks of the nodes differ too much, or if all of them are more than a minute behind the creation of the key.
-fn check_clocks(nodes: &[&IdentifyResponse], key_created: Option<&str>) -> Result<(), JoinError> {
+fn check_clocks(nodes: &[&IdentifyResponse], key_created: Option<&str>) -> Result<(), String> {
     let clocks = nodes.iter().map(|node| (WallTime(node.wall_us), node.node_name.clone()));
     let Some(((earliest, early), (latest, late))) = clocks.clone().min().zip(clocks.max()) else {
         return Ok(());
     };
     if latest.0 - earliest.0 > CLOCK_DIFFERENCE_MAX {
-        return Err(JoinError::ClocksDiffer { late, latest, early, earliest });
+        let (latest, earliest) = (wall_time(latest), wall_time(earliest));
+        return Err(format!(
+            "clocks differ by more than a minute: the clock of {late} shows {latest}, and that of {early} shows {earliest}"
+        ));
     }
     // A clock that is far behind the creation of the cluster key is probably wrong, and would make the token base too low. Both
     // times are compared as RFC 3339 texts, which sort in chronological order.
     let limit = wall_time(WallTime(latest.0.saturating_add(CLOCK_DIFFERENCE_MAX)));
     match key_created.filter(|created| *created > limit.as_str()) {
-        Some(created) => {
-            Err(JoinError::ClockBeforeKey { name: late, clock: latest, created: created.to_owned() })
-        }
+        Some(created) => Err(format!(
+            "the clock of {late} shows {}, but the cluster key was created at {created}",
+            wall_time(latest)
+        )),
         None => Ok(()),
     }
 }
@@ -130,7 +165,6 @@ mod tests {
             ..IdentifyResponse::default()
         };
         check_clocks(&[&node("n1", seconds[0]), &node("n2", seconds[1])], key_created)
-            .map_err(|why| why.to_string())
     }
 
     #[test]

@@ -12,9 +12,9 @@ pub enum JoinError {
     )]
     OtherList { peer: String, address: String, theirs: String, ours: String },
     #[error(
-        "could not bootstrap the cluster, because {peer} at {address} has no data and may only join: it has --join \
-         (PALISADE_JOIN), or its --members lack its own name. If a cluster exists, start this node with --join too. To create \
-         one, correct {peer}, and start all nodes again"
+        "could not bootstrap the cluster, because {peer} at {address} has no data and may only join, since its --members \
+         lack its own name. If a cluster exists, start this node with --join. To create one, correct {peer}, and start all \
+         nodes again"
     )]
     OnlyJoins { peer: String, address: String },
     #[error(
@@ -23,18 +23,6 @@ pub enum JoinError {
     OtherKey { peer: String },
     #[error("the node at {address} is {found:?}, not {peer:?}; correct the list of initial members")]
     OtherNode { peer: String, address: String, found: String },
-    #[error(
-        "could not bootstrap the cluster, because clocks differ by more than a minute: the clock of {late} shows {}, and \
-         that of {early} shows {}; synchronize the clocks (NTP) and start the nodes again",
-        wall_time(*latest), wall_time(*earliest)
-    )]
-    ClocksDiffer { late: String, latest: WallTime, early: String, earliest: WallTime },
-    #[error(
-        "could not bootstrap the cluster, because the clock of {name} shows {}, but the cluster key was created at \
-         {created}; synchronize the clocks (NTP) and start the nodes again",
-        wall_time(*clock)
-    )]
-    ClockBeforeKey { name: String, clock: WallTime, created: String },
     #[error(
         "the data directory is an old copy: its log ends at entry {end}, but this node has acknowledged entry {confirmed}. \
          Move the directory away and start the node with --join; it then joins as a new node"

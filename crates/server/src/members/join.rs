@@ -2,7 +2,7 @@
 //!
 //! When the node starts, and whenever it has lost contact with the cluster, it sends `Identify` to all nodes that it knows (a
 //! `Survey`). The responses name the leader, and show whether this node's data is outdated. If the node isn't in contact, it then
-//! sends `Join` to the leader, or tries to bootstrap a cluster if there is none.
+//! sends `Join` to the leader, or waits for an admin to create a cluster if there is none.
 //!
 //! This is also how a removed node learns of its removal: the leader stops sending it messages, and then refuses its `Join`.
 
@@ -12,6 +12,7 @@ use std::time::Duration;
 use palisade_core::ids::NodeId;
 use palisade_proto::raft::v1::relay_client::RelayClient;
 use palisade_proto::raft::v1::{IdentifyResponse, JoinRequest, JoinResponse};
+use palisade_proto::v1::init_response::State as InitState;
 use palisade_raft::{IdentifyError, Introduction, Replica};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Request, Status};
@@ -21,7 +22,7 @@ use super::contact::{SILENCE_MAX, is_in_contact, is_silent};
 use super::error::JoinError;
 use super::state_log::StateLog;
 use super::survey::Survey;
-use super::{bootstrap, copies};
+use super::{bootstrap, copies, separation};
 use crate::config::ServerConfig;
 use crate::monitoring::vitals::Obstacle;
 use crate::node_state::NodeState;
@@ -37,12 +38,10 @@ const NEW_NODE_RETRY: Duration = Duration::from_millis(200);
 /// Time between two checks whether this node has lost contact.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-const START_ALL: &str = "Start all nodes of --members, and check that they reach each other's peer ports. \
-    If a running node refuses connections, check its log and its --peer-listen.";
 const START_MAJORITY: &str = "Start a majority of the voters with their data, and check that they reach each other's peer ports. \
     If that data is gone for good: palisade help lost-quorum";
-const START_WITHOUT_JOIN: &str = "If the cluster exists, start its nodes with their data. To create a new one, including for a restore, \
-    start all nodes once with --members and without --join (PALISADE_JOIN): palisade help lost-quorum";
+const LIST_MEMBERS: &str = "If the cluster exists, start its nodes with their data. To create a new one, start all nodes with the \
+    same --members, and run: palisade init";
 const JOIN_OR_RESTART: &str =
     "If this lasts, start it with --join, or restart it if that cluster is gone for good.";
 const CORRECT_MISTAKE: &str =
@@ -60,6 +59,7 @@ pub(crate) fn prepare(config: &ServerConfig, replica: &Replica, client_address: 
         client_address,
         peer_address: config.peer_address().to_owned(),
         tokens_above: config.tokens_above,
+        init: None,
     });
     if !replica.is_pristine() {
         replica.pause_voting();
@@ -97,10 +97,18 @@ async fn run(state: &NodeState) -> Result<Infallible, JoinError> {
     loop {
         let survey = Survey::take(state).await?;
         let surveyed = Instant::now();
-        replica.resume_voting();
+        separation::check(state, &survey);
+        // After a rollback of most disks, the restored nodes could elect each other, and so discard what another one still has.
+        let is_outdated = survey.leader().is_none() && survey.committed() > replica.log_end().0;
+        if is_outdated {
+            replica.only_vote()
+        } else {
+            replica.resume_voting()
+        }
         let obstacle = if is_in_contact(state) { None } else { try_to_join(state, &survey).await? };
         log.note_obstacle(state, obstacle);
-        if is_in_contact(state) || is_alone(state) && !replica.is_pristine() {
+        let is_separate = state.vitals.separation.borrow().is_some();
+        if !is_separate && (is_in_contact(state) || is_alone(state) && !replica.is_pristine()) {
             log.note_strangers(&survey.listed_strangers(&state.config));
         }
         loop {
@@ -111,6 +119,10 @@ async fn run(state: &NodeState) -> Result<Infallible, JoinError> {
                 break;
             }
             log.note_obstacle(state, None);
+            replica.resume_voting();
+            if is_separate || !separation::outsiders(state).is_empty() {
+                break;
+            }
             // A stranger or a silent follower may be part of another incarnation, which a survey finds out. The survey also tells a
             // follower that has lost its data where its cluster is.
             if replica.credentials().stranger().is_some_and(|stranger| stranger.address.is_some())
@@ -141,18 +153,15 @@ async fn try_to_join(state: &NodeState, survey: &Survey) -> Result<Option<Obstac
         let wait = format!("waiting for a leader, but peer addresses have changed: {}", moves.join(", "));
         return Ok(Some(Obstacle::mistake(wait, MOVE_BACK)));
     }
-    let (wait, fix) = match reason_not_to_bootstrap(state, survey) {
-        Some(reason) => reason,
-        None => {
-            bootstrap::attempt(state, &survey.responses).await?;
-            ("all initial members".to_owned(), START_ALL)
-        }
+    let obstacle = match reason_not_to_bootstrap(state, survey) {
+        Some(obstacle) => obstacle,
+        None => bootstrap::attempt(state, &survey.responses).await?,
     };
     let errors: String = survey.describe_errors().iter().flat_map(|error| ["; ", error]).collect();
     if survey.errors.iter().any(|error| matches!(error, IdentifyError::Mismatch { .. })) {
         return Ok(Some(Obstacle::mistake(format!("waiting for the other nodes{errors}"), CORRECT_MISTAKE)));
     }
-    Ok(Some(Obstacle::new(format!("waiting for {wait}{errors}"), fix)))
+    Ok(Some(Obstacle { wait: format!("{}{errors}", obstacle.wait), ..obstacle }))
 }
 
 async fn ask_to_join(
@@ -174,28 +183,31 @@ async fn ask_to_join(
 }
 
 /// Returns what this node waits for instead of creating a cluster, and what the admin can do. No node that it knows leads.
-fn reason_not_to_bootstrap(state: &NodeState, survey: &Survey) -> Option<(String, &'static str)> {
+fn reason_not_to_bootstrap(state: &NodeState, survey: &Survey) -> Option<Obstacle> {
     let (config, credentials) = (&state.config, state.replica.credentials());
     if !state.replica.is_pristine() {
-        return Some(("a leader".to_owned(), START_MAJORITY));
+        return Some(Obstacle::new("waiting for a leader", START_MAJORITY));
     }
-    if let Some(node) = survey.responses.values().find(|node| !node.pristine) {
-        let wait = format!("a leader, because {} has the data of an existing cluster", node.node_name);
-        return Some((wait, START_MAJORITY));
-    }
-    if !config.join.is_empty() {
+    if let Some(node) =
+        survey.responses.values().filter(|node| !node.pristine).max_by_key(|node| node.token_base)
+    {
         let wait =
-            "a leader: it has --join, so it creates no cluster, and no node that it reaches has any data";
-        return Some((wait.to_owned(), START_WITHOUT_JOIN));
+            format!("waiting for a leader, because {} has the data of an existing cluster", node.node_name);
+        // Without a token base, that cluster is only just being created.
+        let init = if node.token_base == 0 { InitState::Unspecified } else { InitState::Exists };
+        return Some(Obstacle::new(wait, START_MAJORITY).for_init(init));
     }
     if bootstrap::list(config).is_empty() {
-        return Some(("a leader: --members doesn't list it, so it creates no cluster".to_owned(), START_ALL));
+        let wait = "waiting for a leader: --members doesn't list it, so it can only join, but no node that it reaches has any data";
+        return Some(Obstacle::new(wait, LIST_MEMBERS).for_init(InitState::Refused));
     }
     // A stranger may be a listed node whose data an admin has deleted since. But if this node lists only itself, the stranger's
     // cluster may still run, however long it has been silent.
     let is_called =
         credentials.stranger().is_some() || (config.members.len() == 1 && credentials.has_met_stranger());
-    is_called.then(|| ("a leader, because an existing cluster calls this node".to_owned(), JOIN_OR_RESTART))
+    is_called.then(|| {
+        Obstacle::new("waiting for a leader, because an existing cluster calls this node", JOIN_OR_RESTART)
+    })
 }
 
 async fn call_join(

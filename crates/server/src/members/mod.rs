@@ -1,7 +1,8 @@
 //! Creates the cluster, and adds, replaces and removes its nodes (`docs/internals/spec.md`, section 11).
 //!
 //! - `join` runs on every node. It finds the leader and asks to become a member.
-//! - `bootstrap` creates the cluster if there is none yet.
+//! - `init` answers an admin's request to create the cluster, and `bootstrap` creates it.
+//! - `separation` stops granting if the listed nodes run separate clusters.
 //! - `copies` stops a node whose data is a copy of a running node's.
 //! - `admit` handles the requests to join at the leader, and adds new nodes as learners.
 //! - `policy` decides which members should be voters. It has only pure functions.
@@ -16,8 +17,10 @@ mod contact;
 mod copies;
 mod error;
 mod incarnations;
+mod init;
 mod join;
 mod policy;
+mod separation;
 mod state_log;
 mod survey;
 #[cfg(test)]
@@ -26,5 +29,6 @@ mod voters;
 
 pub(crate) use admit::{MEMBERS_MAX, admit};
 pub use error::JoinError;
+pub(crate) use init::{bootstrap_command, init};
 pub(crate) use join::{prepare, stay_member};
 pub(crate) use voters::{manage_voters, move_leader, remove_nodes};

@@ -2,11 +2,8 @@
 
 use std::time::Duration;
 
-use palisade_raft::Members;
 use tokio::time::Instant;
 
-use super::bootstrap;
-use crate::config::ServerConfig;
 use crate::monitoring::vitals::Obstacle;
 use crate::node_state::NodeState;
 
@@ -20,7 +17,6 @@ pub(super) struct StateLog {
     since: Option<Instant>,
     /// Whether this node was a voter at the last check. `None` until it is a member.
     votes: Option<bool>,
-    has_warned_of_list: bool,
     has_warned_of_strangers: bool,
 }
 
@@ -30,7 +26,7 @@ impl StateLog {
         let before = std::mem::replace(&mut *state.vitals.obstacle.lock(), obstacle.clone());
         if before != obstacle {
             self.since = Some(Instant::now());
-        } else if let Some(Obstacle { wait, fix, is_mistake }) = obstacle
+        } else if let Some(Obstacle { wait, fix, is_mistake, .. }) = obstacle
             && self.since.take_if(|since| since.elapsed() >= WAIT_MIN).is_some()
         {
             if is_mistake {
@@ -52,7 +48,7 @@ impl StateLog {
         }
     }
 
-    /// Logs when this node becomes a learner or a voter. Also warns once if `--members` is outdated.
+    /// Logs when this node becomes a learner or a voter.
     pub(super) fn note_role(&mut self, state: &NodeState) {
         let (members, node) = (state.replica.membership(), &state.config.name);
         if members.nodes.get(&state.node).is_none_or(|member| member.is_leaving) {
@@ -66,20 +62,5 @@ impl StateLog {
             }
             (None | Some(true), true) | (Some(false), false) => {}
         }
-        if !self.has_warned_of_list && has_outgrown_list(&state.config, &members) {
-            self.has_warned_of_list = true;
-            tracing::warn!(
-                "most voters are missing in --members, so the listed nodes would create a second cluster if they all lost their \
-                 data; restart this node with --join"
-            );
-        }
     }
-}
-
-/// Returns whether this node is configured to bootstrap from `--members`, although most voters aren't in that list.
-fn has_outgrown_list(config: &ServerConfig, members: &Members) -> bool {
-    let voters = members.voters.iter().filter_map(|id| members.nodes.get(id));
-    let unlisted =
-        voters.filter(|voter| config.members.iter().all(|listed| listed.name.as_str() != voter.name));
-    unlisted.count() * 2 > members.voters.len() && !bootstrap::list(config).is_empty()
 }

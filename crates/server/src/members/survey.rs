@@ -95,6 +95,11 @@ impl Survey {
         leaders.max_by_key(|(_, node)| node.term)
     }
 
+    /// Returns the last entry that any of the nodes knows to be committed.
+    pub(super) fn committed(&self) -> u64 {
+        self.responses.values().map(|node| node.committed).max().unwrap_or_default()
+    }
+
     /// Returns the errors as text. Addresses with the same mismatch share one explanation.
     pub(super) fn describe_errors(&self) -> Vec<String> {
         let (mut mismatches, mut others) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());

@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use palisade_core::ids::LogIndex;
+use palisade_core::ids::RaftIndex;
 use palisade_host::Moment;
 use palisade_proto::v1;
+use palisade_proto::v1::init_response::State as InitState;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 
@@ -24,6 +26,8 @@ pub(crate) struct Vitals {
     pub(crate) storage: Mutex<StorageChecks>,
     /// What this node waits for before it can join or create its cluster.
     pub(crate) obstacle: Mutex<Option<Obstacle>>,
+    /// Set while this node serves nobody, because most of its `--members` may be another cluster (`members/separation.rs`).
+    pub(crate) separation: watch::Sender<Option<Obstacle>>,
     /// Describes the peer port if it listens on loopback while other members don't (`tasks/loopback.rs`).
     pub(crate) loopback: Mutex<Option<String>>,
     /// Says why clients can't use the address that this node gives them (`tasks/loopback.rs`).
@@ -40,15 +44,21 @@ pub(crate) struct Obstacle {
     pub(crate) fix: &'static str,
     /// Whether the cause is a known mistake, so that waiting won't help.
     pub(crate) is_mistake: bool,
+    /// What this means for `palisade init`. `Waiting` says that the node has found no cluster, and needs that command.
+    pub(crate) init: InitState,
 }
 
 impl Obstacle {
     pub(crate) fn new(wait: impl Into<String>, fix: &'static str) -> Self {
-        Self { wait: wait.into(), fix, is_mistake: false }
+        Self { wait: wait.into(), fix, is_mistake: false, init: InitState::Unspecified }
     }
 
     pub(crate) fn mistake(wait: impl Into<String>, fix: &'static str) -> Self {
         Self { is_mistake: true, ..Self::new(wait, fix) }
+    }
+
+    pub(crate) fn for_init(self, init: InitState) -> Self {
+        Self { init, ..self }
     }
 }
 
@@ -66,7 +76,7 @@ pub(crate) struct StorageChecks {
 pub(crate) struct RunningCheck {
     pub(crate) began: Instant,
     /// The end of the log, if the check flushes it because the node was idle.
-    pub(crate) idle_log_end: Option<LogIndex>,
+    pub(crate) idle_log_end: Option<RaftIndex>,
 }
 
 impl StorageChecks {
@@ -81,7 +91,7 @@ impl StorageChecks {
     }
 
     /// Returns whether a running flush is only that of a check, so that no entry waits for it.
-    pub(crate) fn is_only_probing(&self, log_end: LogIndex) -> bool {
+    pub(crate) fn is_only_probing(&self, log_end: RaftIndex) -> bool {
         self.running.is_some_and(|check| check.idle_log_end == Some(log_end))
     }
 }

@@ -18,6 +18,8 @@ use std::time::Duration;
 
 use palisade_core::ids::NodeId;
 use palisade_host::{BoxFuture, Host};
+use palisade_proto::v1::InitRequest;
+use palisade_proto::v1::init_response::State as InitState;
 use palisade_raft::{Observer, Replica, ReplicaConfig};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -49,6 +51,7 @@ use crate::watches::Watches;
 /// moment if this process has just forked a child, which keeps all file descriptors until it calls `exec`.
 const RELEASE_WAIT: Duration = Duration::from_secs(3);
 const RELEASE_RETRY: Duration = Duration::from_millis(20);
+const INIT_RETRY: Duration = Duration::from_millis(20);
 
 /// A running node. Dropping it ends its tasks; [`Node::stop`] first transfers the leadership.
 pub struct Node {
@@ -249,6 +252,26 @@ impl Node {
                 }
             }
         });
+    }
+
+    /// Creates the cluster as `palisade init` does, and waits until this node is ready. Returns at once if a cluster exists.
+    pub fn init(&self) -> BoxFuture<'static, Result<(), String>> {
+        let (state, router) = (self.state.clone(), self.router.clone());
+        let request =
+            InitRequest { request_id: state.host.entropy.number().max(1), ..InitRequest::default() };
+        Box::pin(async move {
+            loop {
+                let response = members::init(&state, &request, status::readiness(&state, &router));
+                let response = response.map_err(|error| error.message)?;
+                match response.state() {
+                    InitState::Ready | InitState::Exists => return Ok(()),
+                    InitState::Waiting => sleep(INIT_RETRY).await,
+                    InitState::Refused | InitState::Restoring | InitState::Unspecified => {
+                        return Err(response.detail);
+                    }
+                }
+            }
+        })
     }
 
     /// Returns the address for clients.

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use palisade_core::ids::{LogIndex, NodeId};
+use palisade_core::ids::{NodeId, RaftIndex};
 use palisade_raft::Follower;
 use tokio::time::Instant;
 
@@ -18,14 +18,14 @@ pub(crate) const MEASURE_EVERY: Duration = Duration::from_secs(1);
 pub(crate) struct Progress {
     leading_since: Instant,
     /// The last committed entry at the last two measurements, the earlier one first.
-    committed: [LogIndex; 2],
+    committed: [RaftIndex; 2],
     caught_up_since: BTreeMap<NodeId, Instant>,
     /// Since when this leader knows each member. `None` before the first measurement.
     known_since: Option<BTreeMap<NodeId, Instant>>,
 }
 
 impl Progress {
-    pub(crate) fn new(committed: LogIndex) -> Self {
+    pub(crate) fn new(committed: RaftIndex) -> Self {
         Self {
             leading_since: Instant::now(),
             committed: [committed; 2],
@@ -34,7 +34,7 @@ impl Progress {
         }
     }
 
-    pub(crate) fn measure(&mut self, committed: LogIndex, followers: &BTreeMap<NodeId, Follower>) {
+    pub(crate) fn measure(&mut self, committed: RaftIndex, followers: &BTreeMap<NodeId, Follower>) {
         self.committed = [self.committed[1], committed];
         let caught_up = followers.iter().filter(|(_, follower)| self.has_caught_up(follower));
         let since = |id| self.caught_up_since.get(id).copied().unwrap_or_else(Instant::now);
@@ -72,13 +72,13 @@ mod tests {
     #[test]
     fn a_new_member_is_not_silent_since_the_start_of_the_term() {
         let minute = Duration::from_secs(60);
-        let mut progress = Progress { leading_since: Instant::now() - minute, ..Progress::new(LogIndex(0)) };
+        let mut progress = Progress { leading_since: Instant::now() - minute, ..Progress::new(RaftIndex(0)) };
         let followers = |ids: &[u64]| {
             ids.iter().map(|id| (NodeId(*id), Follower { matched: None, silence: None })).collect()
         };
-        progress.measure(LogIndex(0), &followers(&[1]));
+        progress.measure(RaftIndex(0), &followers(&[1]));
         assert!(progress.silence(NodeId(2), None) < minute);
-        progress.measure(LogIndex(0), &followers(&[1, 2]));
+        progress.measure(RaftIndex(0), &followers(&[1, 2]));
         assert!(progress.silence(NodeId(2), None) < minute);
         assert!(progress.silence(NodeId(1), None) >= minute);
     }

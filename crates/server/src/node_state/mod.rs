@@ -13,11 +13,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
-use palisade_core::ids::{LogIndex, NodeId, WallTime};
+use palisade_core::ids::{NodeId, RaftIndex, WallTime};
 use palisade_host::{Host, Moment};
 use palisade_raft::{PeerNode, Replica};
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 pub(crate) use self::authorize::Authenticated;
 use self::keyring::Keyring;
@@ -47,6 +47,8 @@ pub(crate) struct NodeState {
     pub(crate) audit: Arc<Audit>,
     /// Notified when credentials or rights may have changed.
     pub(crate) access_changes: watch::Sender<()>,
+    /// Notified when the cluster version rises, so that the leader starts an epoch at once.
+    pub(crate) version_raised: Notify,
     /// True once this process has caught up with a leader. Until then, it can't know which credentials are revoked.
     pub(crate) has_caught_up: AtomicBool,
     /// True once the node has begun to stop.
@@ -89,13 +91,14 @@ impl NodeState {
             keyring,
             audit,
             access_changes: watch::Sender::new(()),
+            version_raised: Notify::new(),
             has_caught_up: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
             last_quorum: Mutex::default(),
             shares: Shares::default(),
             vitals: Vitals::default(),
             drain: Drain::default(),
-            member_progress: Mutex::new(Progress::new(LogIndex(0))),
+            member_progress: Mutex::new(Progress::new(RaftIndex(0))),
             version_turn: tokio::sync::Mutex::default(),
             serving: watch::Sender::new(None),
             served_epoch: AtomicU64::new(0),

@@ -4,6 +4,7 @@
 //! problems that `palisade doctor` reports.
 
 pub(crate) mod links;
+mod standstill;
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -56,6 +57,9 @@ pub(crate) fn readiness(state: &NodeState, router: &Router) -> Result<(), &'stat
     let check_is_late = state.vitals.storage.lock().running_for() > state.replica.stretch(CHECK_WAIT_MAX);
     if state.replica.flush_pending_for() > stall_max || check_is_late {
         return Err(WAITS_FOR_DISK);
+    }
+    if let Some(reason) = standstill::reason(state) {
+        return Err(reason);
     }
     if !router.reaches_leader(state) || is_too_far_to_lead(state) {
         return Err(WITHOUT_QUORUM);
@@ -221,6 +225,7 @@ fn own_node(state: &NodeState, router: &Router) -> v1::Node {
         role: role.into(),
         committed: status.committed.0,
         applied: status.applied.0,
+        position: state.replica.read(|table| table.header().token_base.at(table.header().applied)),
         uptime_s: state.uptime().as_secs(),
         version: palisade_raft::program_version().to_owned(),
         commit: state.config.commit.to_owned(),
@@ -313,6 +318,7 @@ fn local_survey(state: &NodeState, router: &Router, members: &[(NodeId, PeerNode
         is_insecure: state.config.insecure,
         timing: state.config.timing,
         obstacle: state.vitals.obstacle.lock().clone(),
+        standstill: standstill::obstacle(state),
         unresolved_voters: dns::unresolved_voters(state),
         loopback: state.vitals.loopback.lock().clone(),
     }

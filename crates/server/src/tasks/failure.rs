@@ -1,6 +1,6 @@
 //! The fatal problems that a task can report.
 
-use palisade_core::ids::LogIndex;
+use palisade_core::ids::RaftIndex;
 use palisade_raft::ReplicaFailure;
 
 use crate::members::JoinError;
@@ -20,12 +20,12 @@ pub enum Failure {
         "the lock table of this node differs from that of the majority at entry {0}. Move the data directory away, keep it \
          for a bug report, and start the node again; it then joins as a new node"
     )]
-    StateDiffers(LogIndex),
+    StateDiffers(RaftIndex),
     #[error(
         "the lock tables of the voters differ at entry {0}, and none has a majority. Keep the data directories for a bug \
          report, and follow `palisade help lost-quorum`"
     )]
-    NoCommonState(LogIndex),
+    NoCommonState(RaftIndex),
     #[error("a listener stopped: {0}")]
     Listener(String),
 }

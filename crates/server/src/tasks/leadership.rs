@@ -1,23 +1,22 @@
 //! Reacts to changes of the leader.
 //!
-//! A node that wins an election bootstraps the cluster if it is new, and proposes a `LeaderReady` entry. It *serves*, that is,
-//! accepts requests, once that entry is applied. It leads until another node does, or until it is unfit
+//! A node that wins an election bootstraps the cluster if it is new, starts an epoch, and proposes a `LeaderReady` entry. It
+//! *serves*, that is, accepts requests, once these entries are applied. It leads until another node does, or until it is unfit
 //! (`fitness`). A follower forwards the requests of its clients to the leader (`follow`).
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use palisade_core::command::{Bootstrap, ClusterVersion, Command, LeaderReady, Member};
-use palisade_core::ids::{ClusterId, Incarnation, LogIndex, NodeName, Term};
-use palisade_core::token::TokenBase;
+use palisade_core::command::{Command, LeaderReady};
+use palisade_core::ids::{LogIndex, Term};
 use palisade_proto::v1;
-use palisade_raft::{ConfirmError, Leadership, PeerNode, ProposeError, Replica};
+use palisade_raft::{ConfirmError, Leadership, PeerNode, ProposeError};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::upgrade;
 use crate::coordinator::Coordinator;
 use crate::error::NotConfirmed;
+use crate::members;
 use crate::node_state::NodeState;
 use crate::relay::follow;
 use crate::stream::{Route, Router};
@@ -26,13 +25,17 @@ use crate::stream::{Route, Router};
 const RETRY_MIN: Duration = Duration::from_millis(5);
 /// The longest pause between two such proposals.
 const RETRY_MAX: Duration = Duration::from_millis(50);
+/// The leader checks this often whether the clocks have jumped.
+const EPOCH_CHECK_EVERY: Duration = Duration::from_millis(50);
 
 /// Acts as the leader or as a follower, and starts over whenever the leadership changes. Runs until this node stops.
 pub(crate) async fn run(coordinator: Arc<Coordinator>, router: Arc<Router>) {
     let mut changes = coordinator.state.replica.leadership();
+    let mut separation = coordinator.state.vitals.separation.subscribe();
     let mut counted_term = None;
     loop {
         let leadership = *changes.borrow_and_update();
+        let is_separate = separation.borrow_and_update().is_some();
         // `Leadership` changes several times during one election. The metric should count the election once, so count only new
         // terms that have a leader.
         if leadership.leader.is_some() {
@@ -42,9 +45,9 @@ pub(crate) async fn run(coordinator: Arc<Coordinator>, router: Arc<Router>) {
             }
         }
         let run_role = async {
-            if leadership.leads {
+            if leadership.leads && !is_separate {
                 lead(&coordinator, &router, leadership.term).await;
-            } else if let Some(leader) = leadership.leader {
+            } else if let Some(leader) = leadership.leader.filter(|_| !is_separate) {
                 follow::follow(&coordinator, &router, leader).await;
             }
             // Wait for the next change.
@@ -56,9 +59,11 @@ pub(crate) async fn run(coordinator: Arc<Coordinator>, router: Arc<Router>) {
                     return;
                 }
             }
+            _ = separation.changed() => {}
             () = run_role => {}
         }
         coordinator.stop_serving();
+        coordinator.state.replica.end_epoch();
         router.set(&coordinator, Route::NoLeader, v1::Leader::default());
     }
 }
@@ -78,23 +83,14 @@ async fn changed(changes: &mut watch::Receiver<Leadership>, from: Leadership) ->
 /// Begins to lead: bootstraps a new cluster, applies everything that earlier leaders committed, and then serves.
 async fn lead(coordinator: &Arc<Coordinator>, router: &Arc<Router>, term: Term) {
     let replica = &coordinator.state.replica;
-    // In a new cluster, `Replica::bootstrap` has only set the Raft members. The first leader must also propose `Bootstrap`, which
-    // sets the cluster ID and the token base. The base comes from the latest wall clock among the initial members.
     if replica.read(|table| table.header().identity.is_none()) {
-        let clocks = replica.members().into_iter().map(|(_, peer, _)| peer.bootstrap_clock);
-        let latest = clocks.max().unwrap_or_default();
-        let base = TokenBase::at_bootstrap(latest);
-        // The base is that time, rounded up to the next 0.1 s. Wait for the difference. Otherwise a cluster that is bootstrapped
-        // again right away could get the same base, and issue the same tokens.
-        tokio::time::sleep(Duration::from_micros(base.get().saturating_sub(latest.0))).await;
-        let version = upgrade::initial_version(&coordinator.state, router).await;
-        propose_until_committed(replica, || {
-            Command::Bootstrap(bootstrap_command(&coordinator.state, base, version))
-        })
-        .await;
+        let bootstrap = members::bootstrap_command(&coordinator.state).await;
+        until_committed(|| replica.propose(bootstrap.clone())).await;
     }
     let ready = LeaderReady { term, node: coordinator.state.node, nonce: coordinator.state.nonce };
-    propose_until_committed(replica, || Command::LeaderReady(ready.clone())).await;
+    until_committed(|| replica.keep_epoch(Some(Command::LeaderReady(ready.clone())))).await;
+    // One of the entries that are now applied may have raised the cluster version to one with epochs.
+    until_committed(|| replica.keep_epoch(None)).await;
     if !coordinator.serve(term) {
         // Another leader has taken over since.
         return;
@@ -111,41 +107,26 @@ async fn lead(coordinator: &Arc<Coordinator>, router: &Arc<Router>, term: Term) 
         ..v1::Leader::default()
     };
     router.set(coordinator, Route::Local, leader);
+    loop {
+        let _ = tokio::time::timeout(EPOCH_CHECK_EVERY, coordinator.state.version_raised.notified()).await;
+        until_committed(|| replica.keep_epoch(None)).await;
+    }
 }
 
 /// Repeats a proposal until it is committed. The caller drops this future when the leader changes.
-async fn propose_until_committed(replica: &Replica, command: impl Fn() -> Command) {
+async fn until_committed<T, F>(propose: impl Fn() -> F)
+where
+    F: Future<Output = Result<T, ProposeError>>,
+{
     let mut pause = RETRY_MIN;
     loop {
-        match replica.propose(command()).await {
-            Ok(_) => return,
+        match propose().await.map(drop) {
+            Ok(()) => return,
             Err(ProposeError::Stopped(_)) => std::future::pending().await,
             Err(why) => tracing::debug!(%why, "could not commit a proposal; retrying"),
         }
         tokio::time::sleep(pause).await;
         pause = (pause * 2).min(RETRY_MAX);
-    }
-}
-
-/// Returns the command that creates the cluster.
-fn bootstrap_command(state: &NodeState, token_base: TokenBase, version: ClusterVersion) -> Bootstrap {
-    let (mut cluster, mut incarnation) = ([0; 16], [0; 16]);
-    state.host.entropy.fill(&mut cluster);
-    state.host.entropy.fill(&mut incarnation);
-    let members = state.replica.members().into_iter().filter_map(|(node, peer, _)| {
-        let name = NodeName::new(&peer.name).ok()?;
-        Some(Member { node, name })
-    });
-    Bootstrap {
-        // Use the cluster ID of the key, if there is one. A cluster that is created again with the same key then keeps its ID, so
-        // resources still recognize it.
-        cluster: state.keyring.key().map_or(ClusterId(cluster), |key| key.cluster_id()),
-        name: state.config.cluster.clone(),
-        incarnation: Incarnation(incarnation),
-        limits: state.config.limits.clone(),
-        token_base,
-        version,
-        members: members.collect(),
     }
 }
 

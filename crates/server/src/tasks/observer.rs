@@ -6,7 +6,7 @@
 use std::sync::{Arc, OnceLock};
 
 use palisade_core::access::{Caller, Denial, Target};
-use palisade_core::command::Envelope;
+use palisade_core::command::{Command, Envelope};
 use palisade_core::event::{ClusterEvent, Event, LockEvent, SessionEvent};
 use palisade_core::ids::{LockName, SessionId};
 use palisade_core::reply::{Applied, Deadlock, EndReason, EntryMeta};
@@ -80,6 +80,9 @@ impl Observer for ApplyObserver {
                 .retain(|principal, _| table.accounts().contains_key(principal));
             coordinator.state.access_changes.send_replace(());
         }
+        if matches!(command, Command::SetVersion(_)) {
+            coordinator.state.version_raised.notify_one();
+        }
         if !coordinator.state.has_led(table) {
             return;
         }
@@ -122,7 +125,7 @@ impl Observer for ApplyObserver {
                 .lock()
                 .installed(coordinator.state.host.clock.now(), table.header().applied);
         }
-        tracing::info!(index = table.header().applied.0, "replaced the lock table by a snapshot");
+        tracing::info!(index = table.raft_index().0, "replaced the lock table by a snapshot");
     }
 }
 

@@ -1,7 +1,7 @@
 //! Compares this node's lock table with those of the voters, and makes the node exit if it differs (`docs/internals/spec.md`, section 11).
 //!
 //! All nodes apply the same log, so their tables can differ only because of a bug or damaged data. To detect that, all nodes hash
-//! their tables at the same log indexes. Each node then asks the voters for their hashes.
+//! their tables at the same Raft indexes. Each node then asks the voters for their hashes.
 //!
 //! A node exits if a majority of the voters agree on another hash, or if all voters have responded and no hash has a majority. It
 //! never stops another node, and it never exits because a response is missing. Start reading at `StateCheck::run`.
@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use palisade_core::ids::{LogIndex, NodeId};
+use palisade_core::ids::{NodeId, RaftIndex};
 use palisade_core::table::LockTable;
 use palisade_proto::raft::v1::state_client::StateClient;
 use palisade_proto::raft::v1::state_server::{State, StateServer};
@@ -56,7 +56,7 @@ pub(crate) struct StateCheck {
     pending: Mutex<Option<LockTable>>,
     has_pending: Notify,
     /// The latest hashes of this node's table.
-    hashes: watch::Sender<BTreeMap<LogIndex, StateHash>>,
+    hashes: watch::Sender<BTreeMap<RaftIndex, StateHash>>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -85,7 +85,7 @@ impl StateCheck {
 
     /// Takes a copy-on-write view of the table if a hash is due. The apply loop calls this for each command.
     pub(crate) fn applied(&self, table: &LockTable) {
-        if table.header().applied.0.is_multiple_of(self.interval.load(Ordering::Relaxed)) {
+        if table.raft_index().0.is_multiple_of(self.interval.load(Ordering::Relaxed)) {
             *self.pending.lock() = Some(table.clone());
             self.has_pending.notify_one();
         }
@@ -108,7 +108,7 @@ impl StateCheck {
         loop {
             self.has_pending.notified().await;
             let Some(table) = self.pending.lock().take() else { continue };
-            let index = table.header().applied;
+            let index = table.raft_index();
             match StateHash::of(table, &*self.snapshots).await {
                 Ok(hash) => self.record(index, hash),
                 Err(why) => tracing::warn!(%why, "could not hash the lock table"),
@@ -116,7 +116,7 @@ impl StateCheck {
         }
     }
 
-    fn record(&self, index: LogIndex, hash: StateHash) {
+    fn record(&self, index: RaftIndex, hash: StateHash) {
         let factor = hash.bytes.div_ceil(SMALL_TABLE_BYTES).next_power_of_two().min(FACTOR_MAX);
         self.interval.store(self.interval_min.saturating_mul(factor), Ordering::Relaxed);
         self.hashes.send_modify(|hashes| {
@@ -148,14 +148,20 @@ impl StateCheck {
 }
 
 /// Asks the voters for their hashes at `index`, until enough of them have responded.
-async fn compare(replica: &Replica, node: NodeId, index: LogIndex, own: StateHash) -> Verdict {
+async fn compare(replica: &Replica, node: NodeId, index: RaftIndex, own: StateHash) -> Verdict {
     for attempt in 0..ATTEMPTS_MAX {
         sleep(ASK_AFTER * (1 << attempt)).await;
         let voters = replica.members().into_iter().filter(|(_, _, votes)| *votes);
         let calls = voters.map(|(id, peer, _)| async move {
             let hash = if id == node { Some(own) } else { ask(replica, id, &peer, index).await };
             if let Some(other) = hash.filter(|hash| *hash != own) {
-                tracing::error!(peer = peer.name, %index, ?own, ?other, "another node has a different lock table");
+                tracing::error!(
+                    peer = peer.name,
+                    index = index.0,
+                    ?own,
+                    ?other,
+                    "another node has a different lock table"
+                );
             }
             hash
         });
@@ -167,7 +173,7 @@ async fn compare(replica: &Replica, node: NodeId, index: LogIndex, own: StateHas
     Verdict::Unknown
 }
 
-async fn ask(replica: &Replica, id: NodeId, peer: &PeerNode, index: LogIndex) -> Option<StateHash> {
+async fn ask(replica: &Replica, id: NodeId, peer: &PeerNode, index: RaftIndex) -> Option<StateHash> {
     let wait = replica.stretch(RESPONSE_WAIT);
     let channel = palisade_host::channel(replica.net_to(Some(&peer.name)), &peer.peer_address, wait);
     let mut client = StateClient::new(channel.ok()?);
@@ -198,7 +204,7 @@ pub(crate) struct StateService {
 impl State for StateService {
     async fn get_hash(&self, request: Request<GetHashRequest>) -> Result<Response<GetHashResponse>, Status> {
         self.replica.admit(&request)?;
-        match self.check.hashes.borrow().get(&LogIndex(request.get_ref().index)) {
+        match self.check.hashes.borrow().get(&RaftIndex(request.get_ref().index)) {
             Some(&StateHash { bytes, checksum }) => Ok(Response::new(GetHashResponse { bytes, checksum })),
             None => Err(Status::not_found("this node has no hash for this entry")),
         }

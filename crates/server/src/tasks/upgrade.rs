@@ -16,19 +16,6 @@ use crate::stream::Router;
 const CHECK_EVERY_MIN: Duration = Duration::from_millis(500);
 const CHECK_EVERY_MAX: Duration = Duration::from_secs(10);
 
-/// A new cluster asks its members this often for their versions, as long as one doesn't respond.
-const INITIAL_SURVEYS: u32 = 3;
-
-/// Returns the version of a new cluster: the newest one that all members support. It is 1 if a member doesn't respond.
-pub(crate) async fn initial_version(state: &NodeState, router: &Router) -> ClusterVersion {
-    for _ in 0..INITIAL_SURVEYS {
-        if let Ok(version @ 1..) = u8::try_from(status::survey(state, router).await.supported_version()) {
-            return ClusterVersion(version);
-        }
-    }
-    ClusterVersion(1)
-}
-
 /// Raises the cluster version when that is due and this node leads. Returns once this node leads and the cluster has the newest
 /// version that this program supports.
 pub(crate) async fn run(state: Arc<NodeState>, router: Arc<Router>) {

@@ -89,8 +89,10 @@ impl Watches {
         let slots = floors::changed_slots(&applied.events, table);
         {
             let mut log = self.log.lock();
-            if matches!(command, Command::Bootstrap(_)) {
+            if command.as_bootstrap().is_some() {
                 log.bootstrapped(table);
+            } else if matches!(command, Command::StartEpoch(_)) {
+                log.skip_to(index);
             }
             log.append(index, at.wall, events, slots);
         }

@@ -173,6 +173,9 @@ impl<T: StreamFormat> Stream<T> {
         if self.watches.log.lock().after(after.index, 0).is_err() {
             return Ok(Some(NeedsSnapshot(Reason::TooOld)));
         }
+        if self.watches.log.lock().was_skipped(after.index) {
+            return Ok(Some(NeedsSnapshot(Reason::Gap)));
+        }
         self.position = after.index;
         if T::SENDS_FIRST_POSITION {
             self.send_progress().await?;

@@ -34,10 +34,7 @@ struct Replay {
 /// Fails at the first entry for which the reference has another result than the nodes.
 pub(super) fn replay(log: &BTreeMap<LogIndex, Entry>) -> Result<Timeline, String> {
     let mut model = Reference::new(Limits::default(), TokenBase::default());
-    let bootstrap = log.values().find_map(|entry| match &entry.envelope.command {
-        Command::Bootstrap(bootstrap) => Some(bootstrap),
-        _ => None,
-    });
+    let bootstrap = log.values().find_map(|entry| entry.envelope.command.as_bootstrap());
     if let Some(bootstrap) = bootstrap {
         (model.limits, model.base, model.version) =
             (bootstrap.limits.clone(), bootstrap.token_base, bootstrap.version);

@@ -20,7 +20,8 @@ impl Reference {
         self.deadlocked = deadlocked(applied);
         let (reply, events) = self.apply(index, envelope.wall, command);
         let (actual_reply, actual_events) = (without_cycle(applied.reply.clone()), convert_events(applied));
-        let is_left_out = matches!(command, Command::ChangeAccess(_) | Command::Restore(_));
+        let is_left_out =
+            matches!(command, Command::ChangeAccess(_) | Command::Restore(_) | Command::FinishRestore);
         if actual_reply != reply && !is_left_out {
             return Err(format!("wrong reply to {command:?}: {actual_reply:?}, expected {reply:?}"));
         }

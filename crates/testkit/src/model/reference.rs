@@ -242,8 +242,12 @@ impl Reference {
             Command::SetLimits(set) => self.set_limits(set),
             Command::SetVersion(set) => self.set_version(set),
             Command::ConfirmFloor(confirm) => self.confirm(confirm),
-            // `Reference::new` already does the work of `Bootstrap`. The reference doesn't implement the other four.
+            // `Reference::new` already does the work of `Bootstrap`. An epoch only changes the index. The reference doesn't implement
+            // the others.
             Command::Bootstrap(_)
+            | Command::StartEpoch(_)
+            | Command::BootstrapClosed(_)
+            | Command::FinishRestore
             | Command::ReopenSession(_)
             | Command::ChangeAccess(_)
             | Command::Restore(_)

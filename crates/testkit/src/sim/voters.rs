@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use palisade_core::ids::{LogIndex, NodeId, Term};
+use palisade_core::ids::{NodeId, RaftIndex, Term};
 use palisade_raft::{Members, Replica};
 
 /// The configurations of a run, and what the admin has asked for.
@@ -14,7 +14,7 @@ pub(crate) struct Voters {
     /// The terms whose leaders were observed so far.
     terms: BTreeSet<Term>,
     /// The newest committed configuration, and the commit index of the leader that had it.
-    committed: (Members, LogIndex),
+    committed: (Members, RaftIndex),
     /// All nodes that the admin has asked to remove.
     removed: BTreeSet<String>,
     /// The current change includes a removal, so the number of voters may fall.

@@ -267,6 +267,10 @@ pub fn first_batch(lines: &[String]) -> &[String] {
 }
 
 pub fn restore(by: Principal, message: &v1::RestoreRequest, now: WallTime) -> Result<Command, BadArgument> {
+    if message.finishes {
+        let error = || BadArgument::new("a request that finishes a restore must have no lines");
+        return message.lines.is_empty().then_some(Command::FinishRestore).ok_or_else(error);
+    }
     if first_batch(&message.lines).len() < message.lines.len() {
         return Err(BadArgument::new(format!(
             "a request can restore at most {BATCH_LINES_MAX} lines with {BATCH_BYTES_MAX} bytes; send several requests"
@@ -309,7 +313,7 @@ mod tests {
     }
 
     fn is_accepted(line: &Value, count: usize) -> bool {
-        let request = v1::RestoreRequest { lines: vec![line.to_string(); count] };
+        let request = v1::RestoreRequest { lines: vec![line.to_string(); count], finishes: false };
         restore(Principal::root(), &request, WallTime(0)).is_ok()
     }
 

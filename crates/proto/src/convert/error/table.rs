@@ -140,8 +140,8 @@ impl ErrorName {
                 code: Code::Unavailable,
                 http: 503,
                 exit: 3,
-                meaning: "The cluster has not been bootstrapped yet.",
-                advice: "Start all initial members of the cluster.",
+                meaning: "The cluster is being created or restored.",
+                advice: "Retry until an admin's `palisade init` has finished.",
             },
             Self::WaitTimedOut => Row {
                 name: "WAIT_TIMED_OUT",

@@ -42,6 +42,10 @@ impl Survey {
         if self.voters == 0 {
             return self.not_a_member();
         }
+        if let Some(obstacle) = &self.standstill {
+            let code = if obstacle.is_mistake { Code::SeparateCluster } else { Code::Starting };
+            return code.of_cluster(format!("{own} is {}.", obstacle.wait), obstacle.fix);
+        }
         if let Some(problem) = self.waits_for_dns() {
             return problem;
         }

@@ -55,6 +55,7 @@ codes! {
     Starting: "starting", Members, Failure;
     NoQuorum: "no_quorum", Members, Failure;
     NoLeader: "no_leader", Members, Failure;
+    SeparateCluster: "separate_cluster", Members, Failure;
     VoterUnreachable: "voter_unreachable", Members, Failure;
     VoterBehind: "voter_behind", Members, Failure;
     LinkBroken: "link_broken", Members, Failure;
@@ -129,6 +130,8 @@ pub(crate) struct Survey {
     pub(crate) timing: Timing,
     /// What this node waits for before it can join or create its cluster.
     pub(crate) obstacle: Option<Obstacle>,
+    /// Why this member serves nobody until an admin acts.
+    pub(crate) standstill: Option<Obstacle>,
     /// Describes this node's peer port if it listens on loopback while other members don't.
     pub(crate) loopback: Option<String>,
     /// The names of the voters for which DNS has never given this node an address.
@@ -167,6 +170,7 @@ impl Survey {
     /// Returns whether the cluster can serve clients, as far as this node knows.
     pub(crate) fn is_serving(&self) -> bool {
         self.reaches_leader
+            && self.standstill.is_none()
             && !self.lacks_majority()
             && !self.lacks_disks()
             && self.stalled_leader().is_none()
@@ -180,7 +184,8 @@ impl Survey {
 
     pub(crate) fn state(&self) -> State {
         let is_stable = |voter: &Member| voter.node.ready && !voter.report.changing_voters;
-        if self.voters == 0 || self.waits_for_dns().is_some() {
+        let is_new = self.standstill.as_ref().is_some_and(|obstacle| !obstacle.is_mistake);
+        if self.voters == 0 || is_new || self.waits_for_dns().is_some() {
             State::Starting
         } else if !self.is_serving() {
             State::NoQuorum

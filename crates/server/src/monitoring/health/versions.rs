@@ -18,7 +18,7 @@ pub(crate) struct Upgrade {
 
 impl Survey {
     /// Returns the newest version that all members support, or 0 if one is unreachable. Learners count, because they apply the log.
-    pub(crate) fn supported_version(&self) -> u32 {
+    fn supported_version(&self) -> u32 {
         self.members.iter().map(|member| member.node.newest_version).min().unwrap_or(0)
     }
 

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use palisade_core::ids::LogIndex;
+use palisade_core::ids::RaftIndex;
 use palisade_raft::Role;
 
 use super::hand_over::{Handovers, Unfit};
@@ -21,13 +21,13 @@ const FLUSH_AGE_MAX: Duration = Duration::from_secs(2);
 /// Measures how long a node has waited for one entry. It counts ticks, so a pause of the process isn't a wait.
 #[derive(Default)]
 struct Wait {
-    entry: LogIndex,
+    entry: RaftIndex,
     time: Duration,
 }
 
 impl Wait {
     /// Returns how long the wait has lasted. Once `reached` includes the entry, the wait for `next` begins.
-    fn tick(&mut self, reached: LogIndex, next: LogIndex) -> Duration {
+    fn tick(&mut self, reached: RaftIndex, next: RaftIndex) -> Duration {
         if reached >= self.entry || reached >= next {
             *self = Self { entry: next, time: Duration::ZERO };
         } else {
@@ -82,7 +82,7 @@ pub(super) async fn run(coordinator: &Coordinator, handovers: &Handovers) {
 
         // Any commit is progress, so a busy leader isn't stalled. A leader without a majority has another problem.
         let is_pending = replica.leads_majority() && status.last_log > status.committed;
-        let next = LogIndex(status.committed.0 + u64::from(is_pending));
+        let next = RaftIndex(status.committed.0 + u64::from(is_pending));
         let is_stalled = commit.tick(status.committed, next) >= wait_max;
         if !vitals.is_stalled.set(is_stalled) && is_stalled {
             tracing::warn!(
@@ -107,7 +107,7 @@ mod tests {
     /// Returns whether any of 100 ticks reports a long wait. `at` returns the reached and the next entry of a tick.
     fn is_ever_too_long(at: fn(u64) -> (u64, u64)) -> bool {
         let mut wait = Wait::default();
-        (0..100).map(at).any(|(reached, next)| wait.tick(LogIndex(reached), LogIndex(next)) >= WAIT_MAX)
+        (0..100).map(at).any(|(reached, next)| wait.tick(RaftIndex(reached), RaftIndex(next)) >= WAIT_MAX)
     }
 
     #[test]

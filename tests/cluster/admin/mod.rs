@@ -4,6 +4,7 @@ mod backup;
 mod clients;
 mod copies;
 mod data_directory;
+mod init;
 mod joining;
 mod loopback;
 mod lost_quorum;

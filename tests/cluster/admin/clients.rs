@@ -102,7 +102,7 @@ async fn an_open_stream_learns_of_a_new_member() {
 }
 
 /// Kills all nodes, and exchanges their data directories with those that the previous call has put aside. After the first call,
-/// the nodes have no data, so they bootstrap a new incarnation.
+/// the nodes have no data, so `init` creates a new incarnation.
 fn exchange_disks(live: &mut Live) {
     live.cluster.kill_all();
     for node in 0..3 {
@@ -127,7 +127,7 @@ async fn two_old_nodes_with_a_quorum_cannot_win_clients_back() {
 
     exchange_disks(&mut live);
     live.cluster.start_all().unwrap();
-    live.ready().await;
+    live.init().await;
     let new_token = next_token(&client).await;
     watch_until(&mut watch, new_token).await;
     lock_and_check(&live, &context).await;
@@ -180,6 +180,7 @@ async fn holder_notices_that_the_cluster_lost_its_data() {
 
     live.cluster.wipe(0).unwrap();
     live.cluster.start_all().unwrap();
+    live.init().await;
     eventually("the lock is lost", async || held.check().err()).await;
     assert_eq!(session.state(), SessionState::Lost(LostReason::Unknown));
 }

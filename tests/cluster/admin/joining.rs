@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use palisade_client::{Client, LockGuard, Session};
 use palisade_core::token::Token;
-use palisade_proto::v1;
 use palisade_testkit::live::{Live, eventually, hold};
 
 /// A client that holds a lock during a whole test. It shows that changes of the members lose no lock and never lower the tokens.
@@ -53,7 +52,7 @@ async fn a_node_that_lost_its_disk_takes_its_old_place() {
     let mut live = Live::start_with(3, &["--snapshot-count=20", "--snapshot-catchup-entries=5"]).await;
     let mut witness = Witness::start(&live).await;
     witness.work(40).await;
-    // n1 has bootstrapped the cluster. With an empty disk, it must join that cluster instead of bootstrapping another one.
+    // n1 has created the cluster. With an empty disk, it must rejoin that cluster without `palisade init`.
     live.cluster.wipe(0).unwrap();
     live.cluster.start_node(0).unwrap();
     live.wait_for_members(&[0, 1, 2], &[]).await;
@@ -105,13 +104,7 @@ async fn a_node_with_an_old_copy_of_its_disk_exits() {
             // A commit doesn't wait for this node, so the leader may not have its latest confirmation yet. That is why there are
             // two batches: when the node has applied the second one, it has long confirmed the first one.
             witness.work(25).await;
-            let has_applied = |status: v1::GetStatusResponse| {
-                status.token_base + status.nodes[0].applied >= witness.last_token.get()
-            };
-            eventually("the node has the entries", async || {
-                has_applied(live.status(node).await?).then_some(())
-            })
-            .await;
+            live.wait_until_applied(node).await;
         }
         live.cluster.wipe(node).unwrap();
         copy(&old, &data);

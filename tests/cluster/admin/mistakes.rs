@@ -6,7 +6,7 @@ use std::time::Duration;
 use palisade_client::Context;
 use palisade_host::{Host, SystemEntropy};
 use palisade_server::ClusterKey;
-use palisade_testkit::live::{Live, WAIT_TIMEOUT, eventually, program};
+use palisade_testkit::live::{Live, WAIT_TIMEOUT, eventually, init, program};
 use palisade_testkit::process::{Process, serve_with};
 
 /// Starts a node of the prepared cluster by hand, with the addresses of the node `place`. `how` is `--members` or `--join`.
@@ -27,6 +27,14 @@ fn key_option(live: &Live) -> String {
 
 fn join(live: &Live, node: usize) -> String {
     format!("--join={}", live.cluster.nodes()[node].peer_address)
+}
+
+/// Gives a node the data of a cluster that consists only of itself, and leaves the node stopped.
+pub(super) async fn create_cluster_of_one(live: &Live, node: usize) {
+    let alone = format!("--members=n{}={}", node + 1, live.cluster.nodes()[node].peer_address);
+    let mut process = start_at(live, node, node, alone, &[&key_option(live)]);
+    init(&live.cluster, node).await;
+    process.terminate(WAIT_TIMEOUT);
 }
 
 async fn logs(process: &Process, text: &str) -> String {
@@ -61,12 +69,12 @@ async fn mixed_up_ports_are_named_with_and_without_tls() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_key_is_told_from_an_outdated_one() {
-    let mut live = Live::prepare(1);
+    let live = Live::prepare(1);
     let (outdated, mut current) = (live.cluster.key(), live.cluster.key());
     (0..3).for_each(|_| current.rotate(&SystemEntropy));
     fs::remove_file(live.cluster.key_file()).unwrap();
     current.create(&live.cluster.key_file()).unwrap();
-    live.cluster.start_all().unwrap();
+    let mut live = live.started().await;
     for (key, cause) in
         [(outdated, "before a key rotation"), (ClusterKey::generate(&Host::system()), "of another cluster")]
     {
@@ -146,10 +154,7 @@ async fn the_largest_number_turns_a_limit_off() {
 async fn nodes_that_have_each_created_a_cluster_say_so() {
     let mut live = Live::prepare(3);
     for node in [0, 1] {
-        let alone = format!("--members=n{}={}", node + 1, live.cluster.nodes()[node].peer_address);
-        let mut process = start_at(&live, node, node, alone, &[&key_option(&live)]);
-        live.node_ready(node).await;
-        process.terminate(WAIT_TIMEOUT);
+        create_cluster_of_one(&live, node).await;
     }
     for node in [0, 1] {
         live.cluster.start_node(node).unwrap();

@@ -33,8 +33,8 @@ pub(super) async fn wait_ready(live: &Live) {
 async fn status_names_dead_voters_and_says_what_to_do() {
     let mut live = Live::prepare(3);
     live.cluster.start_node(0).unwrap();
-    wait_for_output(&live, "status", 1, &["Starting: n1 is not a member"]).await;
-    live.cluster.start_all().unwrap();
+    wait_for_output(&live, "status", 1, &["Starting: n1 ", "palisade init"]).await;
+    let mut live = live.started().await;
     wait_ready(&live).await;
 
     // A stopping node still responds for a moment, but it must no longer report that it is ready.
@@ -68,8 +68,7 @@ async fn status_names_dead_voters_and_says_what_to_do() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_other_member_gives_the_local_status_of_a_dead_node() {
-    let mut live = Live::prepare(3);
-    live.cluster.start_all().unwrap();
+    let mut live = Live::start(3).await;
     wait_ready(&live).await;
     let path = live.cluster.directory().join("n1.json");
     let mut context = live.cluster.root_context();
@@ -133,14 +132,13 @@ async fn a_node_with_a_lost_disk_is_ready_once_it_votes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn empty_nodes_with_join_say_why_they_create_no_cluster() {
+async fn empty_nodes_with_members_and_join_wait_for_init() {
     let mut live = Live::prepare(3);
     let peers: Vec<String> = live.cluster.nodes().iter().map(|node| node.peer_address.clone()).collect();
     live.cluster = live.cluster.with_arguments(&["--join", &peers.join(",")]);
-    live.cluster.start_all().unwrap();
-    wait_for_output(&live, "status", 1, &["Starting: ", "it has --join", "without --join", "lost-quorum"])
-        .await;
-    eventually("the log says it, too", async || live.cluster.log(0).find("without --join")).await;
+    (0..3).for_each(|node| live.cluster.start_node(node).unwrap());
+    wait_for_output(&live, "status", 1, &["Starting: ", "palisade init"]).await;
+    live.init().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -90,7 +90,7 @@ async fn node_serves_requests_while_stderr_is_blocked() {
     let script = format!(r#"exec "$@" 2> {}"#, pipe.path.display());
     live.cluster.wrap(0, ["sh", "-c", &script, "sh"].map(str::to_owned).to_vec());
     live.cluster.start_all().unwrap();
-    live.ready().await;
+    live.init().await;
     let client = live.client(Duration::from_secs(10));
     let session = client.open_session().await.unwrap();
     hold(&session, "jobs").await.release().await.unwrap();

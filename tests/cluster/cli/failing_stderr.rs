@@ -46,7 +46,7 @@ async fn node_serves_requests_even_if_stderr_fails() {
     let with_failing_stderr = ["sh", "-c", r#"exec "$@" 2> /dev/full"#, "sh"];
     live.cluster.wrap(0, with_failing_stderr.map(str::to_owned).to_vec());
     live.cluster.start_all().unwrap();
-    live.ready().await;
+    live.init().await;
     let client = live.client(Duration::from_secs(10));
     let session = client.open_session().await.unwrap();
     hold(&session, "jobs").await.release().await.unwrap();

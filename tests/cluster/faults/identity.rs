@@ -25,18 +25,6 @@ impl Misconfigured {
         members: &[usize],
         data: &Path,
     ) -> Self {
-        Self::start_with(cluster, node, name, cluster_name, members, data, &[])
-    }
-
-    fn start_with(
-        cluster: &ProcessCluster,
-        node: usize,
-        name: &str,
-        cluster_name: &str,
-        members: &[usize],
-        data: &Path,
-        options: &[&str],
-    ) -> Self {
         let nodes = cluster.nodes();
         let members: Vec<_> =
             members.iter().map(|at| format!("{}={}", nodes[*at].name, nodes[*at].peer_address)).collect();
@@ -49,7 +37,6 @@ impl Misconfigured {
             .arg(cluster.key_file())
             .arg("--data-dir")
             .arg(data)
-            .args(options)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(file)
@@ -99,17 +86,6 @@ async fn nodes_with_different_members_do_not_bootstrap() {
     // peers.
     let log = eventually("one node exits", async || one.failure().or_else(|| two.failure())).await;
     assert!(log.contains("another list of initial members"), "{log}");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_forgotten_join_is_named_as_the_cause() {
-    let live = Live::prepare(3);
-    let (cluster, data) = (&live.cluster, live.cluster.directory().join("join"));
-    let join = ["--join", &cluster.nodes()[0].peer_address];
-    let _joining = Misconfigured::start_with(cluster, 2, "n3", "join", &[0, 1, 2], &data.join("n3"), &join);
-    let mut one = Misconfigured::start(cluster, 0, "n1", "join", &[0, 1, 2], &data.join("n1"));
-    let log = eventually("the node exits", async || one.failure()).await;
-    assert!(log.contains("may only join: it has --join") && log.contains("correct n3"), "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,4 +1,4 @@
-//! Deletes the data of all nodes while a command runs under a lock, so that they bootstrap a new cluster. The command must be
+//! Deletes the data of all nodes while a command runs under a lock, and creates a new cluster. The command must be
 //! stopped, and the new tokens must be higher than the old ones.
 
 use std::fs;
@@ -33,7 +33,7 @@ async fn losing_all_data_stops_holders_and_raises_tokens() {
         fs::remove_dir_all(live.cluster.data_directory(node)).unwrap();
     }
     live.cluster.start_all().unwrap();
-    live.ready().await;
+    live.init().await;
     let ready = Instant::now();
     // The new cluster doesn't know the session. So the client learns immediately that its lock is lost.
     let (code, _) = holder.end().await;

@@ -59,7 +59,7 @@ async fn start() -> (Live, Vec<Arc<AtomicBool>>) {
         tokio::spawn(relay(TcpListener::bind(&address).await.unwrap(), hidden, flags[node].clone()));
     }
     live.cluster.start_all().unwrap();
-    live.ready().await;
+    live.init().await;
     (live, flags)
 }
 

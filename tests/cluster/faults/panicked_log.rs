@@ -111,7 +111,7 @@ impl InProcessNode {
         let replica = node.replica().clone();
         let (stop, stop_requested) = oneshot::channel::<()>();
         let running = tokio::spawn(async move { Ok(keep_running(node, stop_requested).await?.0) });
-        live.ready().await;
+        live.init().await;
         Self { replica, panics, stop, running }
     }
 

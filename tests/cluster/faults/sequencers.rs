@@ -92,11 +92,7 @@ async fn a_node_without_majority_rejects_superseded_sequencers() {
 
     let leader = live.leader().await;
     let [survivor, other] = live.followers().await;
-    eventually("the follower has applied the grant", async || {
-        let status = live.status(survivor).await?;
-        (status.token_base + status.nodes[0].applied >= second.grant_index()).then_some(())
-    })
-    .await;
+    live.wait_until_applied(survivor).await;
     // Kill the follower first. If the leader died first, the two followers could elect `survivor` between the two kills.
     live.cluster.kill(other);
     live.cluster.kill(leader);

@@ -55,7 +55,7 @@ async fn an_old_or_foreign_log_position_gets_a_snapshot() {
     let mut live = Live::prepare(1);
     live.cluster = live.cluster.with_arguments(&["--watch-history", "10"]);
     live.cluster.start_all().unwrap();
-    live.ready().await;
+    live.init().await;
     let client = live.client(TTL);
     let session = client.open_session().await.unwrap();
     for _ in 0..10 {

@@ -139,7 +139,7 @@ async fn a_restore_with_the_key_from_before_a_rotation_names_who_is_locked_out()
     live.cluster.wipe(0).unwrap();
     stored.replace(&live.cluster.key_file()).unwrap();
     live.cluster.start_node(0).unwrap();
-    live.ready().await;
+    live.init().await;
     let root = live.root_context();
     let restored = run(&live, &root, "restore backup.jsonl");
     assert!(

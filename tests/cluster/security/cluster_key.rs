@@ -39,7 +39,7 @@ async fn only_the_owner_and_the_group_may_read_the_key() {
     assert!(text.contains(file.to_str().unwrap()) && text.contains("0644"), "{text}");
     fs::set_permissions(&file, Permissions::from_mode(0o440)).unwrap();
     live.cluster.start_node(0).unwrap();
-    live.ready().await;
+    live.init().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -73,7 +73,7 @@ async fn a_cluster_that_is_created_again_keeps_its_id_and_keys() {
     live.cluster.kill(0);
     fs::remove_dir_all(live.cluster.data_directory(0)).unwrap();
     live.cluster.start_node(0).unwrap();
-    live.ready().await;
+    live.init().await;
 
     let client = live.client(TTL);
     let new = hold(&client.open_session().await.unwrap(), "orders").await;

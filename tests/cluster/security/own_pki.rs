@@ -91,6 +91,8 @@ pub(super) async fn start(pki: &Pki) -> Live {
     live.cluster.start_all().unwrap();
     let root = live.save(&Context { authority: Some(pki.0.pem()), server_name: None, ..live.root_context() });
     let run = |arguments: &[&str]| live.palisade_as(&root).args(arguments).output().unwrap();
+    let created = run(&["init"]);
+    assert!(created.status.success(), "{created:?}");
     eventually("the cluster is healthy", async || run(&["status"]).status.success().then_some(())).await;
     let added = run(&["access", "add", WORKER, "--certificate", "acquire orders/*"]);
     assert!(added.status.success(), "{added:?}");

@@ -20,7 +20,7 @@ async fn locks_work_without_sequencers() {
     words.push("--insecure".to_owned());
     let mut node = Process::new(live.cluster.directory().join("n1.log"));
     node.start(&words).unwrap();
-    live.ready().await;
+    live.init().await;
 
     let check = r#"[ "$PALISADE_TOKEN" -gt 0 ] && [ -z "$PALISADE_SEQUENCER" ]"#;
     exits_with(0, live.palisade().args(["lock", "a", "--", "sh", "-c", check]));

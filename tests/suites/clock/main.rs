@@ -38,6 +38,11 @@ fn run(cluster: &ProcessCluster, years: i32, line: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
+/// Writes `all.json`, the context of root with all nodes.
+fn write_context(cluster: &ProcessCluster) {
+    cluster.root_context().write(&cluster.directory().join("all.json")).unwrap();
+}
+
 /// Returns the year in the last line of a node's log.
 fn logged_year(cluster: &ProcessCluster, node: usize) -> i32 {
     cluster.log(node).lines().rev().find_map(|line| line.get(..4)?.parse().ok()).unwrap()
@@ -47,6 +52,8 @@ fn logged_year(cluster: &ProcessCluster, node: usize) -> i32 {
 fn peers_and_clients_continue_with_a_wrong_clock() {
     let mut cluster = ProcessCluster::new(Path::new(PALISADE), 3).unwrap();
     cluster.start_all().unwrap();
+    write_context(&cluster);
+    run(&cluster, 0, "--context all.json init");
     for (node, endpoint) in cluster.endpoints().iter().enumerate() {
         run(&cluster, 0, &format!("context new ./{node}.json --key cluster.key --endpoints {endpoint}"));
         run(&cluster, 0, &format!("--context {node}.json status --wait-ready --timeout 30s"));
@@ -79,11 +86,8 @@ fn doctor_names_each_problem_of_a_machine_with_its_fix() {
     cluster.wrap(1, slow_disk.split(' ').map(str::to_owned).collect());
     cluster.wrap(2, ["sh", "-c", r#"ulimit -n 1024; exec "$@""#, "sh"].map(str::to_owned).into());
     cluster.start_all().unwrap();
-    run(
-        &cluster,
-        0,
-        &format!("context new ./all.json --key cluster.key --endpoints {}", cluster.endpoints().join(",")),
-    );
+    write_context(&cluster);
+    run(&cluster, 0, "--context all.json init");
     assert!(run(&cluster, 0, "--context all.json status --wait-ready --timeout 60s").starts_with("Healthy"));
 
     let expected = [
@@ -114,21 +118,16 @@ fn doctor_names_each_problem_of_a_machine_with_its_fix() {
 }
 
 #[test]
-fn a_wrong_clock_prevents_the_bootstrap() {
+fn a_wrong_clock_makes_init_fail() {
     let mut cluster = ProcessCluster::new(Path::new(PALISADE), 3).unwrap();
     cluster.wrap(0, shifted("@2020-06-15 12:00:00"));
-    cluster.start_all().unwrap();
-    let deadline = Instant::now() + Duration::from_secs(60);
-    let code = loop {
-        if let Some(code) = cluster.ended(0) {
-            break code;
-        }
-        assert!(Instant::now() < deadline, "n1 must exit");
-        std::thread::sleep(Duration::from_millis(20));
-    };
-    let log = cluster.log(0);
-    assert!(
-        code == Some(2) && log.contains("clocks differ") && log.contains("n1 shows 2020-06-1"),
-        "{code:?}: {log}"
-    );
+    (0..3).for_each(|node| cluster.start_node(node).unwrap());
+    write_context(&cluster);
+    let mut init = Command::new(PALISADE);
+    let output =
+        init.args(["--context", "all.json", "init"]).current_dir(cluster.directory()).output().unwrap();
+    let said = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{said}");
+    assert!(said.contains("clocks differ") && said.contains("n1 shows 2020-06-1"), "{said}");
+    assert!((0..3).all(|node| cluster.ended(node).is_none()), "the nodes must keep waiting");
 }

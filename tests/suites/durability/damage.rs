@@ -6,6 +6,7 @@ use std::path::Path;
 
 use palisade_raft::EngineKind;
 use palisade_testkit::cluster::ProcessCluster;
+use palisade_testkit::live::init;
 
 use super::holder::Holder;
 use super::{WAIT_TIMEOUT, data_dir, log_file, log_name, prepare_cluster, until, with_flags};
@@ -14,6 +15,7 @@ use super::{WAIT_TIMEOUT, data_dir, log_file, log_name, prepare_cluster, until, 
 async fn stopped_node_with_data(kind: EngineKind, arguments: &[&str]) -> ProcessCluster {
     let mut cluster = with_flags(prepare_cluster(kind, 1), kind, arguments);
     cluster.start_all().expect("the node starts");
+    init(&cluster, 0).await;
     Holder::open(&cluster, 0).await.acquire_many("damaged", 60).await;
     assert_eq!(cluster.terminate(0, WAIT_TIMEOUT), Some(0));
     cluster

@@ -4,6 +4,7 @@
 //! fails. A second flush would then succeed, although the data never reached the disk.
 
 use palisade_raft::EngineKind;
+use palisade_testkit::live::init;
 
 use super::holder::{Holder, leader};
 use super::trace::{Trace, run_under_strace};
@@ -25,6 +26,7 @@ async fn check_single_node(kind: EngineKind) {
     let mut cluster = prepare_cluster(kind, 1);
     let file = run_under_strace(&mut cluster, 0, &["-e", FAIL_25TH_FLUSH]);
     cluster.start_all().expect("the node starts");
+    init(&cluster, 0).await;
     let mut holder = Holder::open(&cluster, 0).await;
     let mut held = Vec::new();
     let unanswered = loop {
@@ -72,6 +74,7 @@ async fn check_three_nodes(kind: EngineKind) {
     let mut cluster = prepare_cluster(kind, 3);
     run_under_strace(&mut cluster, 0, &["-e", "inject=fdatasync,pwritev2:error=EIO:when=40"]);
     cluster.start_all().expect("the nodes start");
+    init(&cluster, 0).await;
     let mut holder = Holder::open(&cluster, 1).await;
     let mut held = Vec::new();
     let mut number = 0;
@@ -102,6 +105,7 @@ async fn a_node_with_a_hung_flush_says_so() {
         // Each flush from the 25th on takes 4 s.
         run_under_strace(&mut cluster, 0, &["-e", "inject=fdatasync,pwritev2:delay_enter=4000000:when=25+"]);
         cluster.start_all().expect("the node starts");
+        init(&cluster, 0).await;
         let mut holder = Holder::open(&cluster, 0).await;
         let write = async {
             for number in 0..u64::MAX {

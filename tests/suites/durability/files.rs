@@ -7,6 +7,7 @@
 use std::path::{Path, PathBuf};
 
 use palisade_raft::EngineKind;
+use palisade_testkit::live::init;
 use rustix::process::Signal;
 
 use super::holder::Holder;
@@ -30,6 +31,7 @@ async fn check_renames(kind: EngineKind) {
     );
     let file = run_under_strace(&mut cluster, 0, &[]);
     cluster.start_all().expect("the node starts");
+    init(&cluster, 0).await;
     Holder::open(&cluster, 0).await.acquire_many("snapshot", 70).await;
     let snapshots = data_dir(&cluster, 0).join("snapshots");
     until("there is a snapshot", || {
@@ -85,6 +87,7 @@ async fn check_identity(kind: EngineKind) {
     let mut cluster = prepare_insecure_cluster(kind, 1);
     let file = run_under_strace(&mut cluster, 0, &[]);
     cluster.start_all().expect("the node starts");
+    init(&cluster, 0).await;
     Holder::open(&cluster, 0).await;
     cluster.signal(0, Signal::TERM);
     let trace = Trace::read(&file).await;
@@ -130,6 +133,7 @@ async fn a_restarted_node_flushes_its_log_before_it_responds() {
     for kind in EngineKind::ALL {
         let mut cluster = prepare_insecure_cluster(kind, 1);
         cluster.start_all().expect("the node starts");
+        init(&cluster, 0).await;
         Holder::open(&cluster, 0).await;
         cluster.kill(0);
         let file = run_under_strace(&mut cluster, 0, &[]);

@@ -1,6 +1,7 @@
 //! Checks that a follower writes entries to disk before it acknowledges them to the leader.
 
 use palisade_raft::EngineKind;
+use palisade_testkit::live::init;
 use rustix::process::Signal;
 
 use super::holder::Holder;
@@ -28,6 +29,7 @@ async fn check_appends(kind: EngineKind) {
     // The flags apply only to nodes that start later, so only the traced node gets the long timeouts.
     let mut cluster = with_flags(cluster, kind, &LONG_ELECTION_TIMEOUTS);
     cluster.start_node(2).expect("the node starts");
+    init(&cluster, 0).await;
     let held = Holder::open(&cluster, 0).await.acquire_many("appended-after-the-flush", 40).await;
     // The leader sends entries in order, so the follower has all of them when it has the last one.
     let last = held.last().expect("a lock").0.clone();

@@ -24,7 +24,7 @@ async fn start(nodes: usize, megabytes: u64, flags: &[&str]) -> (Live, PathBuf) 
     let wrapper = ["unshare", "--map-root-user", "--mount", "sh", "-c", &script, data.to_str().unwrap()];
     live.cluster.wrap(0, wrapper.map(str::to_owned).to_vec());
     live.cluster.start_all().unwrap();
-    live.ready().await;
+    live.init().await;
     let inside =
         format!("/proc/{}/root{}", live.cluster.pid(0).unwrap(), data.canonicalize().unwrap().display());
     (live, inside.into())

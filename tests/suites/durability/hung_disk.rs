@@ -16,7 +16,7 @@ async fn leader_whose_disk_hangs_hands_over() {
     // The 60th flush takes 10 s.
     run_under_strace(&mut live.cluster, 0, &["-e", "inject=fdatasync,pwritev2:delay_enter=10000000:when=60"]);
     live.cluster.start_all().unwrap();
-    live.ready().await;
+    live.init().await;
     let client = live.client(Duration::from_secs(60));
     client.move_leader("n1").await.unwrap();
     let session = client.open_session().await.unwrap();
@@ -40,7 +40,7 @@ async fn idle_node_notices_that_its_disk_hangs() {
     // The start needs fewer flushes, and no client causes any.
     run_under_strace(&mut live.cluster, 0, &["-e", "inject=fdatasync,pwritev2:delay_enter=4000000:when=9+"]);
     live.cluster.start_all().unwrap();
-    live.ready().await;
+    live.init().await;
     let waits = async || live.http(0).get("/readyz").await?.body.find("waits for its disk");
     eventually("the node isn't ready", waits).await;
 }

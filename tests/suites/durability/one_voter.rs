@@ -3,6 +3,7 @@
 use std::fs;
 
 use palisade_raft::EngineKind;
+use palisade_testkit::live::init;
 use rustix::process::Signal;
 
 use super::holder::Holder;
@@ -21,6 +22,7 @@ async fn check(kind: EngineKind) {
     let mut cluster = prepare_insecure_cluster(kind, 1);
     let file = run_under_strace(&mut cluster, 0, &[]);
     cluster.start_all().expect("the node starts");
+    init(&cluster, 0).await;
     let held = Holder::open(&cluster, 0).await.acquire_many("answered-after-the-flush", 40).await;
     cluster.signal(0, Signal::TERM);
     let trace = Trace::read(&file).await;

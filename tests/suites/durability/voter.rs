@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use palisade_raft::EngineKind;
 use palisade_testkit::cluster::ProcessCluster;
+use palisade_testkit::live::init;
 use rustix::process::Signal;
 
 use super::holder::{Holder, leader};
@@ -87,6 +88,7 @@ async fn trace_election(kind: EngineKind) -> Option<(ProcessCluster, Trace)> {
     cluster.start_node(1).expect("the node starts");
     let mut cluster = with_flags(cluster, kind, &LONG_ELECTION_TIMEOUTS);
     cluster.start_node(2).expect("the node starts");
+    init(&cluster, 0).await;
     let mut holder = Holder::open(&cluster, 0).await;
     let first = wait_for_leader(&cluster).await;
     if first == 2 {

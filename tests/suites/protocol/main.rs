@@ -73,7 +73,7 @@ fn reflection_client_finds_and_calls_a_method() {
     let context = cluster.directory().join("context.json").display().to_string();
     let create = ["context", "new", &context, "--endpoints", &cluster.endpoints()[0], "--key"];
     run_ok(Command::new(program).args(create).arg(cluster.key_file()));
-    run_ok(Command::new(program).args(["--context", &context, "--timeout", "60s", "status", "--wait-ready"]));
+    run_ok(Command::new(program).args(["--context", &context, "--timeout", "60s", "init"]));
     let client = format!("{SUITE}/reflection.py");
     let printed = run_ok(with_python("python").args([&client, &context, METHOD]));
     assert!(printed.contains("cluster_name: \"test\""), "{printed}");

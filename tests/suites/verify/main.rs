@@ -21,6 +21,7 @@ use palisade_core::mode::Mode;
 use palisade_core::sequencer::FLOOR_TYPE;
 use palisade_fence::conformance::SigningCluster;
 use palisade_testkit::cluster::ProcessCluster;
+use palisade_testkit::live::init;
 use tempfile::TempDir;
 
 const LOCK: &str = "orders/shard-7";
@@ -107,10 +108,11 @@ fn start_cluster() -> ProcessCluster {
     ProcessCluster::start(Path::new(env!("CARGO_BIN_EXE_palisade")), 1).unwrap()
 }
 
-/// Acquires the lock. Returns the public keys of the cluster, the sequencer of the grant, and its token.
+/// Creates the cluster and acquires the lock. Returns the public keys of the cluster, the sequencer of the grant, and its token.
 fn acquire(cluster: &ProcessCluster) -> (Keys, String, u64) {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     runtime.block_on(async {
+        init(cluster, 0).await;
         let client = Client::new(ClientConfig::from_context(cluster.root_context())).unwrap();
         let work = async {
             let session = client.open_session().await.unwrap();

@@ -14,6 +14,7 @@
 mod connect;
 pub mod example;
 mod http;
+mod init;
 mod job;
 mod nodes;
 mod raw;
@@ -37,6 +38,7 @@ use crate::cluster::ProcessCluster;
 pub use connect::{Channel, palisade, root_channel};
 pub use example::{adapter_example, example, program};
 pub use http::{Http, HttpClient};
+pub use init::init;
 pub use job::Job;
 pub use raw::{
     Raw, RawSession, Received, TRY, WAIT, acknowledges, acquire, error_name, new_key, open_session, release,
@@ -114,10 +116,10 @@ impl Live {
         Self::with_turn(processes(count, &[]).with_timing(timing), Turn::for_cores(1))
     }
 
-    /// Starts all nodes of a prepared cluster, and waits until they are ready.
+    /// Starts all nodes of a prepared cluster, creates the cluster, and waits until they are ready.
     pub async fn started(mut self) -> Self {
         self.cluster.start_all().unwrap();
-        self.ready().await;
+        self.init().await;
         self
     }
 

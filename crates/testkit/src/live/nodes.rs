@@ -45,6 +45,16 @@ impl Live {
         .await;
     }
 
+    /// Waits until a node has applied every log entry that is committed now.
+    pub async fn wait_until_applied(&self, node: usize) {
+        let leader = async || self.status(self.leader_now().await?.0).await;
+        let committed = eventually("the leader responds", leader).await.nodes[0].committed;
+        eventually("the node has applied the log", async || {
+            self.status(node).await.filter(|status| status.nodes[0].applied >= committed)
+        })
+        .await;
+    }
+
     /// Waits until a node has exited with code 2, and has logged this reason.
     pub async fn wait_for_refusal(&mut self, node: usize, reason: &str) {
         let code = eventually("the node exits", async || self.cluster.ended(node)).await;

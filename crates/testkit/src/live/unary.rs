@@ -63,7 +63,7 @@ pub fn status_name(status: &Status) -> String {
 }
 
 /// Returns whether the same call can succeed later. An error without a name comes from the connection.
-fn is_transient(status: &Status) -> bool {
+pub(super) fn is_transient(status: &Status) -> bool {
     ["", "NOT_LEADER", "NO_QUORUM", "OUTCOME_UNKNOWN", "OVERLOADED"].contains(&status_name(status).as_str())
 }
 

@@ -9,6 +9,7 @@ use std::{fs, thread};
 use palisade_host::Host;
 use palisade_server::ClusterKey;
 use palisade_testkit::cluster::ProcessCluster;
+use palisade_testkit::live::init;
 
 /// Each command takes the authority file and a URL as its last arguments.
 const CLIENTS: [&[&str]; 6] = [
@@ -31,6 +32,7 @@ fn get(client: &[&str], authority: &Path, url: &str) -> Output {
 fn other_languages_connect_with_the_authority_file() {
     let mut cluster = ProcessCluster::new(Path::new(env!("CARGO_BIN_EXE_palisade")), 1).unwrap();
     cluster.start_all().unwrap();
+    tokio::runtime::Runtime::new().unwrap().block_on(init(&cluster, 0));
     let (own, other) = (cluster.directory().join("own.pem"), cluster.directory().join("other.pem"));
     fs::write(&own, cluster.key().authority()).unwrap();
     fs::write(&other, ClusterKey::generate(&Host::system()).authority()).unwrap();

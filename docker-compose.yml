@@ -38,8 +38,6 @@ x-node: &node
 
 x-environment: &environment
   PALISADE_MEMBERS: n1=n1-peer:7171,n2=n2-peer:7171,n3=n3-peer:7171
-  # Set this variable once the cluster runs. From then on, nodes with empty volumes never create a new cluster.
-  PALISADE_JOIN:
   PALISADE_DATA_DIR: /var/lib/palisade
   PALISADE_LISTEN: 0.0.0.0:7170
   # This port needs no access token, so it isn't published. It has only metrics and health checks.
@@ -63,7 +61,7 @@ services:
     # Only this service builds the image, because Compose would run several builds of one name side by side. A trial doesn't wait for
     # profile-guided optimization.
     build: {context: ., args: {PGO: "no"}}
-    command: key new --if-missing /etc/palisade/key/cluster.key
+    command: key new --if-missing --marker /etc/palisade/key/uninitialized /etc/palisade/key/cluster.key
     network_mode: none
     volumes: ["key:/etc/palisade/key"]
   context:
@@ -94,6 +92,21 @@ services:
     networks: {default: {}, peers: {aliases: [n3-peer]}}
     ports: ["127.0.0.1:${PALISADE_N3_PORT:-7190}:7170"]
     volumes: ["n3:/var/lib/palisade", "key:/etc/palisade/key:ro", "context:/etc/palisade/context:ro"]
+
+  # `init` creates the cluster while the marker exists, which was created with the cluster key, and then removes the marker. So nodes
+  # whose volumes are emptied later wait for an admin, instead of granting locks that are still held.
+  init:
+    <<: *container
+    command: init --marker /etc/palisade/key/uninitialized
+    environment:
+      PALISADE_CONTEXT: /etc/palisade/context/root.json
+    depends_on: {n1: {condition: service_started}, n2: {condition: service_started}, n3: {condition: service_started}}
+    volumes: ["key:/etc/palisade/key", "context:/etc/palisade/context:ro"]
+  # This service has no container. `up --wait` treats the exit of `init` as a failure unless another service waits for that exit.
+  initialized:
+    <<: *container
+    deploy: {replicas: 0}
+    depends_on: {init: {condition: service_completed_successfully}}
 
   # `up` doesn't start this service. `docker compose run client` runs a command of palisade. It has no access to the cluster key.
   client:

@@ -1,5 +1,6 @@
 # A Palisade cluster of three nodes, for any namespace. The pods meet the "restricted" Pod Security Standard.
 # They need the secret "palisade", with cluster.key and root.json. docs/operate/kubernetes.md shows how to create it.
+# Run `palisade init` once by hand. A Job could run again after the volumes were lost, and create a second cluster.
 
 # Gives each pod a DNS name: palisade-0.palisade.NAMESPACE.svc and so on.
 apiVersion: v1
@@ -9,7 +10,7 @@ metadata:
   labels: {app.kubernetes.io/name: palisade}
 spec:
   clusterIP: None
-  # The nodes must find each other before they can become ready.
+  # No pod is ready before `palisade init`, which must reach the nodes, as they must reach each other.
   publishNotReadyAddresses: true
   selector: {app.kubernetes.io/name: palisade}
   ports:
@@ -64,7 +65,7 @@ spec:
           args:
             - serve
             - --name=$(POD)
-            # These pods create the cluster. Further pods join it, so the list stays the same when you scale.
+            # `palisade init` creates the cluster from these pods. Further pods join it, so the list stays the same when you scale.
             - --members=palisade-0=palisade-0.$(DOMAIN):7171,palisade-1=palisade-1.$(DOMAIN):7171,palisade-2=palisade-2.$(DOMAIN):7171
             - --listen=0.0.0.0:7170
             - --advertise=$(POD).$(DOMAIN):7170
@@ -85,10 +86,6 @@ spec:
                 fieldRef: {fieldPath: metadata.namespace}
             - name: DOMAIN
               value: palisade.$(NAMESPACE).svc
-            # Create this ConfigMap after the first start. From then on, pods with empty volumes never create a new cluster.
-            - name: PALISADE_JOIN
-              valueFrom:
-                configMapKeyRef: {name: palisade-join, key: address, optional: true}
             # Commands such as `kubectl exec palisade-0 -- palisade status` use this context.
             - name: PALISADE_CONTEXT
               value: /etc/palisade/root.json

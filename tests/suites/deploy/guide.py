@@ -15,7 +15,7 @@ def blocks(page, heading, language="sh"):
 
 
 CREATE_KEY = blocks("docs/operate/deploy.md", "Start three nodes")[0]
-START_NODE, CONNECT, PREVENT_BOOTSTRAP = blocks("docs/operate/deploy.md", "Run under systemd")
+START_NODE, CONNECT = blocks("docs/operate/deploy.md", "Run under systemd")
 
 
 def copy(path, source, targets):
@@ -35,5 +35,3 @@ def start_cluster(machines):
     for machine in machines:
         start_node(machine)
     assert "Healthy" in first.shell(CONNECT)
-    for machine in machines:
-        machine.shell(PREVENT_BOOTSTRAP)

@@ -33,7 +33,6 @@ class StatefulSet:
     def __init__(self, sandbox, image, namespace, secrets):
         """`secrets` maps the name of each Kubernetes Secret to a folder with its files."""
         self.sandbox, self.image, self.namespace, self.secrets = sandbox, image, namespace, secrets
-        self.config_maps = {}
         # The container of each running pod, by the index of the pod.
         self.containers = {}
         self._volumes = set()
@@ -95,9 +94,6 @@ class StatefulSet:
                     variables[name] = expand(value, variables)
                 case {"name": name, "valueFrom": {"fieldRef": field}}:
                     variables[name] = fields[field["fieldPath"]]
-                case {"name": name, "valueFrom": {"configMapKeyRef": source}}:
-                    if source["name"] in self.config_maps or not source.get("optional"):
-                        variables[name] = self.config_maps[source["name"]][source["key"]]
                 case _:
                     raise NotImplementedError(variable)
         return variables

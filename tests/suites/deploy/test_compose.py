@@ -45,7 +45,7 @@ class Project:
         project = unique_name()
         self.project_filter = f"--filter=label=com.docker.compose.project={project}"
         self.home, self.services = home, {}
-        own = [*NODES, "client"] if file.name == COMPOSE_FILE.name else []
+        own = [*NODES, "init", "client"] if file.name == COMPOSE_FILE.name else []
         self.override({name: {} for name in own} | overrides)
         Path(home, "palisade").symlink_to(PROGRAM)
         self.functions = "" if docker("compose", "version", check=False) else WITHOUT_PLUGIN
@@ -85,6 +85,11 @@ class Project:
         """Returns the address on the host at which a service has published a port."""
         return docker("port", self.container(service), port)
 
+    def start_and_wait_for_init(self):
+        self.shell("docker compose up -d")
+        init = docker("ps", "--all", "--quiet", self.project_filter, "--filter=label=com.docker.compose.service=init")
+        assert docker("wait", init) == "0", logs(init)
+
     def __enter__(self):
         return self
 
@@ -116,6 +121,22 @@ class Operations(unittest.TestCase):
             endpoints = ",".join(project.address(node, 7170) for node in NODES)
             selected = "~/.config/palisade/current.json"
             retry(lambda: project.shell(f"palisade --context {selected} --endpoints {endpoints} lock host -- true"))
+
+    def test_emptied_volumes_wait_for_the_admin(self):
+        init = re.search(r"`(docker compose run [^`]* init)`", PAGE.read_text())[1]
+        client = "docker compose run --rm -T client"
+        lock = f"{client} lock nightly -- true"
+        with tempfile.TemporaryDirectory() as home, Project(home, {}) as project:
+            project.start_and_wait_for_init()
+            retry(lambda: project.shell(lock))
+            project.shell("docker compose down")
+            docker("volume", "rm", *(f"{project.environment['COMPOSE_PROJECT_NAME']}_{node}" for node in NODES))
+
+            project.start_and_wait_for_init()
+            retry(lambda: self.assertIn("palisade init", project.shell(f"{client} status || true")))
+            # This would fail if anything had created a cluster.
+            project.shell(init)
+            retry(lambda: project.shell(lock))
 
 
 def job_service(base, palisade, heading):
@@ -157,7 +178,7 @@ class OwnContainers(unittest.TestCase):
     def test_job_of_any_user_keeps_its_lock_when_the_leader_is_killed(self):
         job = job_service(base_image(), palisade_image(), "Run your job")
         with tempfile.TemporaryDirectory() as home, Project(home, {"job": job}) as project:
-            project.shell("docker compose up -d n1 n2 n3")
+            project.shell("docker compose up -d init")
             check_job_survives_the_leader(project)
 
     def test_dev_is_one_service_of_another_file(self):

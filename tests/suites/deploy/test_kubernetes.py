@@ -18,6 +18,11 @@ OLDEST_KUBERNETES = re.search(r"Kubernetes (\S+) or later", PAGE.read_text())[1]
 NEWEST_KUBERNETES = "1.37"
 
 
+def commands_in_pod(heading):
+    """Returns the words of each `palisade` command that a section runs with `kubectl exec`."""
+    return [command.split() for command in re.findall(rf"exec {pod_name(0)} -- (palisade .*)", COMMANDS[heading])]
+
+
 class Manifest(unittest.TestCase):
     def test_manifest_and_example_match_the_schemas(self):
         example = yaml.safe_load(code_blocks(PAGE, "yaml")["Connect an application"])
@@ -82,11 +87,14 @@ class Pods(unittest.TestCase):
         namespace, secret = re.search(r"-n (\S+) create secret generic (\S+)", COMMANDS["Start the cluster"]).groups()
         self.pods = StatefulSet(sandbox, image, namespace, {secret: folder})
         self.pods.start(*range(SET["replicas"]))
+        # Kubernetes must not restart pods that wait for `palisade init`.
+        self.pods.wait_for("startupProbe")
+        self.pods.wait_for("livenessProbe")
+        self.assertFalse(self.pods.passes(0, "readinessProbe"))
+        init, lock = commands_in_pod("Start the cluster")
+        docker("exec", self.pods.containers[0], *init)
         self.wait_until_all_pods_vote()
-        self.execute("Start the cluster")
-        literal = r"create configmap (\S+) --from-literal=(\w+)=(\S+)"
-        name, key, value = re.search(literal, COMMANDS["Prevent a second bootstrap"]).groups()
-        self.pods.config_maps[name] = {key: value}
+        self.execute(lock)
 
     def start_holder(self, sandbox, folder):
         job = "export > /tmp/grant; echo working; until [ -e /tmp/done ]; do sleep 1; done"
@@ -107,7 +115,7 @@ class Pods(unittest.TestCase):
             self.pods.wait_for("readinessProbe")
 
     def replace_volume(self):
-        # Pod 0 is the hardest case: it has created the cluster, and the ConfigMap tells it to join at its own address.
+        # Pod 0 is the hardest case: it has created the cluster.
         self.delete_with_claims(0)
         self.pods.start(0)
 
@@ -115,7 +123,7 @@ class Pods(unittest.TestCase):
         self.pods.start(3, 4)
 
     def scale_down(self):
-        self.execute("Scale back to three")
+        self.execute(*commands_in_pod("Scale back to three"))
         self.delete_with_claims(3, 4)
 
     def check_that_empty_pods_create_no_second_cluster(self):
@@ -125,7 +133,6 @@ class Pods(unittest.TestCase):
         # Kubernetes must not restart pods that wait for a quorum.
         self.pods.wait_for("startupProbe")
         self.pods.wait_for("livenessProbe")
-        # Without the ConfigMap, the pods would create a cluster within a second.
         for _ in range(10):
             time.sleep(0.5)
             self.assertFalse(self.pods.passes(0, "readinessProbe"))
@@ -135,10 +142,9 @@ class Pods(unittest.TestCase):
             self.pods.delete(index)
             self.pods.delete_claim(index)
 
-    def execute(self, heading):
-        """Runs the `kubectl exec` of a section. It repeats the command, because a leader change can make it fail."""
-        command = re.search(rf"exec {pod_name(0)} -- (.*)", COMMANDS[heading])[1]
-        retry(lambda: docker("exec", self.pods.containers[0], *command.split()))
+    def execute(self, command):
+        """Runs a command in the first pod. It repeats the command, because a leader change can make it fail."""
+        retry(lambda: docker("exec", self.pods.containers[0], *command))
 
     def wait_until_all_pods_vote(self):
         self.pods.wait_for("readinessProbe")

@@ -67,7 +67,7 @@ class Schedulers(unittest.TestCase):
         pod = report | {"command": container["command"]}
 
         with tempfile.TemporaryDirectory() as home, Project(home, {"report": report, "pod": pod}) as project:
-            project.shell("docker compose up -d n1 n2 n3")
+            project.shell("docker compose up -d init")
             retry(lambda: self.assertEqual(project.containers("--filter=health=healthy"), NODES))
             for first, second in (("report", "pod"), ("pod", "report")):
                 self.assert_is_last_tick(project.shell(f"docker compose run --rm -T {first}"))

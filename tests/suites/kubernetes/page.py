@@ -139,10 +139,6 @@ class Reader:
     def check_five_voters(self):
         expect_voters(5)
 
-    def check_config_map(self):
-        # The pods read `address` from this ConfigMap. tests/suites/deploy checks that pods without data then create no new cluster.
-        expect("kubectl -n locks get configmap palisade-join -o jsonpath={.data.address}", ":7171$")
-
     def check_application(self):
         shell("kubectl -n default wait --for=condition=Complete job/report --timeout=100s")
         expect("kubectl -n default logs job/report", "acquired reports/daily")
@@ -167,14 +163,6 @@ class Reader:
 
     def check_recovery(self):
         expect_voters(3)
-        # The page describes these steps in its text.
-        for block in self.sections["Prevent a second bootstrap"]:
-            run_block(*block)
-        run_block("sh", re.search(r".*port-forward.*", self.sections["Connect from your machine"][0][1])[0])
-        shell("palisade status --wait-ready")
-        assert "reports" not in shell("palisade access"), "the new cluster must be empty"
-        shell("palisade admin upgrade")
-        shell("palisade restore backup.jsonl")
         token = acquire_token("reports/held")
         assert token > self.old_token, f"the token {token} must be higher than {self.old_token}"
         print(f"the token was {self.old_token} before the recovery, and is {token} now")
@@ -184,7 +172,6 @@ class Reader:
 SECTIONS = {
     "Create the cluster key": (Reader.check_key, [], []),
     "Start the cluster": (Reader.check_three_voters, [0, 1, 2], [0, 1, 2]),
-    "Prevent a second bootstrap": (Reader.check_config_map, [], []),
     "Connect an application": (Reader.check_application, [], []),
     "Restart or upgrade": (Reader.check_three_voters, [0, 1, 2], []),
     "Replace a lost volume": (Reader.check_three_voters, [1], [1]),

@@ -26,12 +26,18 @@ stop_nodes() {
     done
 }
 
-# Starts n1, n2 and n3, and waits until the cluster is healthy.
-start_cluster() {
+# start_nodes NAME...
+start_nodes() {
     local name
-    for name in n1 n2 n3; do
+    for name in "$@"; do
         start_node "$name" --members "$MEMBERS"
     done
+}
+
+# Starts n1, n2 and n3 with empty directories, creates the cluster, and waits until it is healthy.
+start_cluster() {
+    start_nodes n1 n2 n3
+    palisade init > /dev/null
     palisade status --wait-ready --timeout 1m > /dev/null
 }
 

@@ -14,5 +14,6 @@ start_node() {
 start_node 1
 start_node 2 strace -f --seccomp-bpf -o /dev/null -e trace=fdatasync,pwritev2 -e inject=fdatasync,pwritev2:delay_exit=420ms
 start_node 3 prlimit --nofile=1024
+palisade init
 palisade status --wait-ready --timeout 60s
 wait_until sh -c 'palisade doctor | grep slow_disk'

@@ -2,4 +2,4 @@
 start_dev_cluster --data-dir data
 stop_dev_cluster
 PALISADE_TEST_NEXT_VERSION=1 start_dev_cluster --data-dir data
-wait_until sh -c 'palisade status | grep "Cluster version 7 becomes 8"'
+wait_until sh -c 'palisade status | grep "Cluster version 8 becomes 9"'

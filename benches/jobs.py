@@ -81,6 +81,9 @@ def compare(title: str, programs: list[str], rounds: int, measure: Callable[[str
 
 
 def measure_all(programs: list[str]) -> None:
+    # The node of 0.5.0, which has no `init`, creates its cluster itself.
+    if subprocess.run([programs[0], "init", "--help"], capture_output=True, check=False).returncode == 0:
+        run(programs[0], "init")
     run(programs[0], "status", "--wait-ready")
     compare("lock NAME -- true", programs, 200, lambda program: run(program, "lock", "a", "--", "true"))
     compare(f"{SHARDS} lost shards", programs[:1], 3, lose_shards)

@@ -63,6 +63,7 @@ def cluster(program: str, folder: str) -> Iterator[dict[str, Any]]:
             process = stack.enter_context(subprocess.Popen(command))
             # A node writes its counts when it exits, which it couldn't do after SIGKILL.
             stack.callback(process.terminate)
+        run(program, "init")
         wait_until_ready(program)
         yield json.loads(Path(context).read_text())
 

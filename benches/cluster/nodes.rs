@@ -9,6 +9,7 @@ use palisade_core::ids::LockName;
 use palisade_proto::v1;
 use palisade_proto::v1::node::Role;
 use palisade_testkit::cluster::ProcessCluster;
+use palisade_testkit::live::init;
 use palisade_testkit::measure::{Sample, sample};
 use tokio::process::Command;
 use tokio::time::{Instant, sleep};
@@ -46,6 +47,7 @@ impl Nodes {
     async fn start_with(mut cluster: ProcessCluster) -> Result<Self> {
         let context = cluster.root_context();
         cluster.start_all()?;
+        init(&cluster, 0).await;
         let root = cluster.directory().join("root.json");
         context.write(&root)?;
         let config = ClientConfig::from_context_file(&root)?;

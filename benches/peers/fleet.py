@@ -47,6 +47,9 @@ class Service(contextlib.ExitStack):
         """Raises `CalledProcessError` unless all nodes are ready."""
         raise NotImplementedError
 
+    def init(self) -> None:
+        """Creates the cluster from its started nodes, unless they do that themselves."""
+
     def run(self, *command: str) -> bytes:
         return subprocess.run(command, env=self.environment, cwd=self.folder, capture_output=True, check=True).stdout
 
@@ -85,6 +88,11 @@ class Palisade(Service):
         members = ",".join(f"n{other}={PEERS[other]}" for other in NODES)
         addresses = [f"--listen={ENDPOINTS[node]}", f"--peer-listen={PEERS[node]}"]
         return ["serve", f"--name=n{node}", f"--members={members}", f"--data-dir=n{node}", "--key=cluster.key", *addresses]
+
+    def init(self) -> None:
+        # 0.5.0 has no such command.
+        if subprocess.run([self.program, "init", "--help"], capture_output=True, check=False).returncode == 0:
+            self.run(self.program, "init")
 
     def leader(self) -> int:
         return int(json.loads(self.run(self.program, "status", "--wait-ready", "-o", "json"))["leader"][1:])
@@ -139,6 +147,7 @@ def start_clients(service: Service, driver: Path, count: int) -> list[subprocess
 def measure(service: Service, driver: Path, count: int, fault: str, rest: float) -> dict[str, object]:
     for node in NODES:
         service.start(node)
+    service.init()
     service.wait_ready()
     empty = service.memory_kib()
     clients = start_clients(service, driver, count)

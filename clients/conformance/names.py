@@ -100,6 +100,7 @@ def start_insecure_node(test, name, advertised):
     command = [PROGRAM, "serve", *options, "--advertise", advertised, "--data-dir", test.cluster.data / f"{test.name}-{name}"]
     node = test.enter_context(subprocess.Popen(command, env=test.cluster.environment, stderr=subprocess.DEVNULL))
     test.callback(node.kill)
+    subprocess.run([PROGRAM, "init", "--endpoints", endpoint], env={}, stdout=subprocess.DEVNULL, check=True)
     wait_until(lambda: status_of(endpoint), f"{name} serves")
     return endpoint
 

@@ -162,8 +162,7 @@ def address_of_a_member_that_leads_to_another_cluster_is_refused(test):
     command = [PROGRAM, "serve", *options, "--data-dir", test.cluster.data / test.name]
     other = test.enter_context(subprocess.Popen(command, env=test.cluster.environment, stderr=subprocess.DEVNULL))
     test.callback(other.kill)
-    status = [PROGRAM, "status", "--endpoints", f"127.0.0.1:{port}"]
-    wait_until(lambda: subprocess.run(status, env={}, capture_output=True).returncode == 0, "the other cluster serves")
+    subprocess.run([PROGRAM, "init", "--endpoints", f"127.0.0.1:{port}"], env={}, stdout=subprocess.DEVNULL, check=True)
     proxy.changes = {"addresses": {"leader": "", "members": [f"127.0.0.1:{port}"], "token_base": test.state()["token_base"]}}
     actor.unlock(actor.hold(test.name)).result()
     refusals = [(502, "<html>bad gateway</html>")] * 3

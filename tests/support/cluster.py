@@ -130,8 +130,11 @@ class Cluster:
             self.environment["PALISADE_CONTEXT"] = str(self.context)
             self.root = json.loads(self.context.read_text())
             self.tls = ssl.create_default_context(cadata=self.root["authority"])
+            has_data = any((self.data / f"n{node + 1}").exists() for node in self._nodes)
             for node in self._nodes:
                 self.start(node)
+            if not has_data:
+                self.init()
             self.wait_ready()
         except BaseException:
             print(self.logs(), file=sys.stderr)
@@ -158,6 +161,22 @@ class Cluster:
         command += ["--metrics-listen", self.metrics[node], "--data-dir", self.data / name, *self.options[node]]
         with open(self.folder / f"{name}.log", "ab") as log:
             self._processes[node] = subprocess.Popen(command, stdout=log, stderr=log, env=self.environment)
+
+    def init(self):
+        """Creates the cluster from its started nodes, as `palisade init` does, but without the cost of another process."""
+
+        def is_done():
+            status, response = self.request(0, "/v1/init", {"request_id": 1})
+            if status == 404:
+                # Releases up to 0.5.0 lack this operation, and their nodes create the cluster themselves.
+                return True
+            if status >= 500 or status == 429 or response.get("state") == "waiting":
+                return False
+            if response.get("state") != "ready":
+                raise CallFailed(response)
+            return True
+
+        wait_until(is_done, "the cluster is created")
 
     def process(self, node):
         return self._processes[node]

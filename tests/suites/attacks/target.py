@@ -36,6 +36,12 @@ class Nodes(cluster.Cluster):
         # The nodes keep their higher priority, because real attackers wouldn't share their CPUs.
         self.launcher = [*self.launcher, *(["prlimit", f"--nofile={open_files}"] if open_files else [])]
 
+    def init(self):
+        if "--insecure" in self.options[0]:
+            self.run("--context", self.write_context(authority=None, server_name=None, token=None), "init")
+        else:
+            super().init()
+
     def wait_ready(self):
         """Does nothing. The attacked cluster asks the nodes itself, also if they run with --insecure."""
 

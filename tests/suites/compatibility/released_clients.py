@@ -4,7 +4,7 @@ import os
 import subprocess
 import sys
 
-from cluster import PROGRAM, TARGET
+from cluster import PROGRAM, REPOSITORY, TARGET
 from releases import LAST, run_in, source
 
 LANGUAGES = ["python", "go", "java", "node", "rust"]
@@ -50,7 +50,8 @@ def build_actor(language, folder):
 
 def play(actor, scenarios):
     """Runs scenarios on a new cluster, and returns their report."""
-    environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"} | {"PALISADE_BIN": str(PROGRAM)}
+    # The release's own `cluster.py` doesn't initialize its nodes, so the scenarios must import the current one.
+    environment = os.environ | {"PYTHONPATH": str(REPOSITORY / "tests/support"), "PALISADE_BIN": str(PROGRAM)}
     command = [sys.executable, source(LAST) / "clients/conformance/run.py", *(f"--only={text}" for text in scenarios), actor]
     done = subprocess.run(command, env=environment, stdout=subprocess.PIPE, text=True, check=False)
     assert done.returncode == 0, done.stdout

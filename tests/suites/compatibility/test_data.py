@@ -1,13 +1,14 @@
 """Checks that the program opens what each release stored, and that nobody has rewritten those fixtures."""
 
 import re
+import shutil
 import subprocess
 
 import pytest
 import stored
 import stored_backup
 import stored_bucket
-from cluster import PROGRAM, REPOSITORY, wait_until
+from cluster import NODES, PROGRAM, REPOSITORY, wait_until
 from releases import FIRST, FORMATS, RELEASES, RELEASES_WITH_BUCKETS, TABLE_OF_RELEASES, assert_kept, git
 
 each_release = pytest.mark.parametrize("release", RELEASES)
@@ -57,26 +58,23 @@ def test_jobs_below_cluster_version_7_are_skipped_but_not_restored(tmp_path):
         assert status == 400 and "needs cluster version 7" in problem["detail"]
 
 
-def test_recovery_page_restores_job_keys_into_a_cluster_with_version_1(tmp_path):
+def test_init_restores_all_job_keys_of_a_cluster_that_had_version_1(tmp_path):
     def import_file(number):
         return cluster.run("lock", "recovered", "--once", f"{number}.csv", "--keep-keys", "echo", "ran")
 
-    page = (REPOSITORY / "docs/operate/lost-quorum.md").read_text()
-    step = page.split("\n## 5. Restore\n")[1].split("\n## ")[0]
     backup = tmp_path / "n1.jsonl"
-    for name in ("lost", "new"):
-        stored.unpack(FORMATS / "54ec172/segments.tar.xz", tmp_path / name)
-    with stored.StoredCluster(PROGRAM, tmp_path / "lost") as cluster:
+    stored.unpack(FORMATS / "54ec172/segments.tar.xz", tmp_path)
+    with stored.StoredCluster(PROGRAM, tmp_path) as cluster:
         cluster.run("admin", "upgrade")
         # Below version 7, a restore keeps only the last 32 keys.
         for number in range(40):
             import_file(number)
         cluster.run("backup", backup)
-    with stored.StoredCluster(PROGRAM, tmp_path / "new") as cluster:
-        assert cluster.call("get_status")["cluster_version"] == 1
-        for command in re.findall(r"^\$ palisade (.*)", step, re.MULTILINE):
-            cluster.run(*(backup if word == backup.name else word for word in command.split()))
-        cluster.run("admin", "upgrade")
+    for node in NODES:
+        shutil.rmtree(tmp_path / f"n{node + 1}")
+    cluster = stored.StoredCluster(PROGRAM, tmp_path)
+    cluster.init = lambda: cluster.run("init", "--restore", backup, "--yes")
+    with cluster:
         assert import_file(0) == "", "the oldest key must not run again"
         assert import_file(40) == "ran\n"
 

@@ -29,7 +29,10 @@ def test_a_restored_job_keeps_its_keys_and_becomes_late(site, tmp_path):
     assert site.at("2031-01-08 04:30").begin("30 4 * * *", options=("--grace", "1h"), script="false").wait(60) == 1
     site.run("backup", tmp_path / "second")
     back_up_like_an_older_cli(site, tmp_path / "older")
-    with Site() as new:
+    new = Site()
+    # The tokens of the first cluster have followed its clock into the future.
+    new.options[0].append(f"--tokens-above={site.call('backup', cursor='')['header']['last_token']}")
+    with new:
         output, messages = finish(new.launch("-o", "json", "restore", "--yes", *sorted(tmp_path.iterdir())))
         counts = json.loads(output)["items"]
         assert (counts["jobs"]["restored"], counts["checkpoints"]["restored"], messages) == (1, 2, "")

@@ -81,8 +81,7 @@ class SlowCluster(Cluster):
     """Times are in seconds. `bytes_per_second` is the limit for each direction of a connection."""
 
     def __init__(self, *options):
-        # A cluster bootstraps with version 1 if a member responds too slowly. It would then report `upgrade_pending` for an hour.
-        super().__init__("--upgrade-after=0s", *options, has_fast_timers=True)
+        super().__init__(*options, has_fast_timers=True)
         self.round_trip, self.bytes_per_second = 0, float("inf")
         # For each node, the sizes of the writes on the connections that others have opened to it.
         self.received = [[] for _ in NODES]

@@ -11,8 +11,8 @@ from pathlib import Path
 from cluster import PROGRAM, REPOSITORY, TARGET
 from releases import source
 
-# The release uses the current Python environment, which is slow to create.
-CURRENT_FILES = ["tests/support/with-python", "tests/support/requirements.txt"]
+# The release uses the current Python environment, which is slow to create, and the helper that can start the current nodes.
+CURRENT_FILES = ["tests/support/cluster.py", "tests/support/with-python", "tests/support/requirements.txt"]
 SHARED_CACHES = ["venv", "debian", "go-cache"]
 
 

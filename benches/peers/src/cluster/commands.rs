@@ -122,6 +122,15 @@ pub(super) fn command(
     }
 }
 
+/// Creates a Palisade cluster from its started nodes. The nodes of 0.5.0, which has no `init`, do that themselves.
+pub(super) fn init(program: &Path, context: &Path) -> Result<()> {
+    let program = program.canonicalize()?;
+    if run(&program, &["init", "--help"]).is_err() {
+        return Ok(());
+    }
+    run(&program, &["--context", &context.display().to_string(), "init"])
+}
+
 fn run(program: &Path, arguments: &[&str]) -> Result<()> {
     let output = Command::new(program).args(arguments).output()?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

@@ -87,6 +87,9 @@ impl Cluster {
         let nodes = (0..service.nodes()).map(log).collect();
         let mut cluster = Self { service, folder, programs, nodes };
         (0..service.nodes()).try_for_each(|node| cluster.spawn(node, StartKind::First))?;
+        if matches!(service, Service::Palisade) {
+            commands::init(&cluster.programs.palisade, &cluster.context())?;
+        }
         cluster.ready().await?;
         Ok(cluster)
     }

@@ -1,5 +1,7 @@
 package palisade;
 
+import static org.junit.Assert.assertEquals;
+
 import java.io.IOException;
 import java.net.InetAddress;
 import java.net.ServerSocket;
@@ -28,6 +30,9 @@ final class RelayedNode extends TemporaryFolder {
                 "--peer-listen", peer, "--listen", endpoint, "--advertise", relay.endpoint(), "--data-dir", newFolder().toString());
         builder.environment().clear();
         process = builder.redirectError(ProcessBuilder.Redirect.DISCARD).start();
+        // The same builder keeps the empty environment, so that no context of the test run applies.
+        builder.command(System.getenv("PALISADE_BIN"), "init", "--endpoints", endpoint).redirectOutput(ProcessBuilder.Redirect.DISCARD);
+        assertEquals(0, builder.redirectError(ProcessBuilder.Redirect.INHERIT).start().waitFor());
         direct = Palisade.builder().context(writeContext(endpoint)).connect();
         TestCluster.await("the node serves", this::serves);
     }

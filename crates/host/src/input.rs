@@ -31,7 +31,11 @@ pub fn decode_text(bytes: &[u8]) -> io::Result<String> {
     let (text, _, has_errors) = encoding_rs::UTF_8.decode(bytes);
     // UTF-16 without a mark is valid UTF-8 too, with a zero after each letter.
     if has_errors || text.contains('\0') {
-        let why = "it is not text in UTF-8, or in UTF-16 with a byte order mark; save it as UTF-8";
+        let why = match bytes {
+            // An ASN.1 sequence begins with this tag.
+            [0x30, ..] => "it seems to be in the binary DER or PKCS #12 format; convert it to PEM",
+            _ => "it is not text in UTF-8, or in UTF-16 with a byte order mark; save it as UTF-8",
+        };
         return Err(io::Error::new(ErrorKind::InvalidData, why));
     }
     Ok(text.into_owned())
@@ -87,6 +91,11 @@ mod tests {
             let why = decode_text(bytes).unwrap_err().to_string();
             assert!(why.contains("UTF-8") && why.contains("UTF-16"), "{why}");
         }
+    }
+
+    #[test]
+    fn the_error_for_a_binary_certificate_names_its_format() {
+        assert!(decode_text(b"\x30\x82\x01\x0a").unwrap_err().to_string().contains("DER"));
     }
 
     #[test]

@@ -38,8 +38,8 @@ const HTTP1: &[u8] = b"http/1.1";
 /// The reason why certificates or keys can't be used.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum TlsError {
-    #[error("{0} is not in PEM format")]
-    NotPem(&'static str),
+    #[error("could not use {what}: {why}")]
+    Pem { what: &'static str, why: &'static str },
     #[error("{0:?} is neither a DNS name nor an IP address")]
     ServerName(String),
     #[error(
@@ -58,9 +58,9 @@ impl Certificate {
     /// Fails if the private key doesn't belong to the first certificate of `chain`.
     pub fn from_pem(chain: &str, key: &str) -> Result<Self, TlsError> {
         let chain = parse_certificates(chain, "the certificate")?;
-        let key = pem::sections(key, |label| label.ends_with("PRIVATE KEY"));
-        let key =
-            PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| TlsError::NotPem("the private key"))?;
+        let sections = pem::sections(key, |label| label.ends_with("PRIVATE KEY"));
+        let key = PrivateKeyDer::from_pem_slice(sections.as_bytes())
+            .map_err(|_| TlsError::Pem { what: "the private key", why: pem::why_no_key(key) })?;
         Ok(Self(Arc::new(CertifiedKey::from_der(chain, key, &provider())?)))
     }
 
@@ -81,7 +81,10 @@ fn provider() -> Arc<CryptoProvider> {
 fn parse_certificates(pem: &str, what: &'static str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let certificates =
         CertificateDer::pem_slice_iter(certificates_of(pem).as_bytes()).collect::<Result<Vec<_>, _>>();
-    certificates.ok().filter(|all| !all.is_empty()).ok_or(TlsError::NotPem(what))
+    certificates
+        .ok()
+        .filter(|all| !all.is_empty())
+        .ok_or_else(|| TlsError::Pem { what, why: pem::why_no_certificate(pem) })
 }
 
 /// Returns the certificates of a PEM text in DER format, or none if it is invalid.

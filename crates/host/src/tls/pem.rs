@@ -30,12 +30,53 @@ pub(super) fn sections(pem: &str, is_wanted: fn(&str) -> bool) -> String {
     found
 }
 
+/// Explains why no private key could be parsed from this text.
+pub(super) fn why_no_key(pem: &str) -> &'static str {
+    if pem.contains("ENCRYPTED") {
+        "it is encrypted; remove its passphrase with: openssl pkey -in FILE -out NEW_FILE"
+    } else if pem.contains("OPENSSH PRIVATE KEY") {
+        "it is an SSH key; use the key that belongs to the certificate"
+    } else if pem.contains(BEGIN) && !has_private_key(pem) {
+        "the file has something else, such as a certificate or a public key"
+    } else {
+        why_unreadable(pem)
+    }
+}
+
+/// Explains why no certificate could be parsed from this text.
+pub(super) fn why_no_certificate(pem: &str) -> &'static str {
+    if pem.contains(BEGIN) && !pem.contains("BEGIN CERTIFICATE-") {
+        "the file has something else, such as a private key or a certificate request"
+    } else {
+        why_unreadable(pem)
+    }
+}
+
+fn why_unreadable(pem: &str) -> &'static str {
+    if pem.trim().is_empty() {
+        "the file is empty"
+    } else if pem.contains(BEGIN) {
+        "it is cut off or damaged; copy it again"
+    } else {
+        "it is not in PEM format"
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     const CERTIFICATE: &str = "-----BEGIN CERTIFICATE-----\nAAAA\nBBBB\n-----END CERTIFICATE-----\n";
     const KEY: &str = "-----BEGIN EC PRIVATE KEY-----\nSECRET\n-----END EC PRIVATE KEY-----\n";
+
+    #[test]
+    fn the_cause_of_an_unusable_file_is_named() {
+        assert!(why_no_key(&KEY.replace("EC PRIVATE", "ENCRYPTED PRIVATE")).contains("passphrase"));
+        assert!(why_no_key(CERTIFICATE).contains("such as a certificate"));
+        assert!(why_no_certificate(KEY).contains("such as a private key"));
+        assert!(why_no_certificate(&CERTIFICATE[..30]).contains("cut off"));
+        assert!(why_no_certificate("\n").contains("empty"));
+    }
 
     #[test]
     fn only_complete_certificates_remain() {

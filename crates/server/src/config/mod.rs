@@ -3,7 +3,7 @@
 mod limits;
 pub(crate) mod timing;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,11 +69,10 @@ pub struct ServerConfig {
     pub name: NodeName,
     /// Must be the same on every node.
     pub cluster: ClusterName,
-    /// The nodes that may bootstrap the cluster. They must all have the same list. A node that isn't in the list joins through
-    /// them.
+    /// The nodes from which `palisade init` creates the cluster. They must all have the same list. A node that isn't in the list
+    /// joins through them.
     pub members: Vec<InitialMember>,
-    /// Peer addresses through which this node joins an existing cluster. If the list isn't empty, the node never bootstraps
-    /// one.
+    /// Peer addresses through which this node joins an existing cluster.
     pub join: Vec<String>,
     /// The address that this node gives to other nodes. See [`ServerConfig::peer_address`].
     pub peer_advertise: Option<String>,
@@ -134,15 +133,15 @@ pub struct ServerConfig {
 /// A mistake in the configuration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
-    #[error("a node needs --members to create a cluster, or --join to join one")]
+    #[error("a node needs --members, or --join to be added to a running cluster")]
     NoCluster,
     #[error(
         "other nodes cannot connect to {0}; set --peer-advertise to the address at which they reach this node"
     )]
     PeerAddress(String),
-    #[error("the list of initial members has {0} twice; give each node its own name")]
+    #[error("--members has {0} twice; give each node its own name")]
     MemberTwice(NodeName),
-    #[error("the list has {0} initial members, but a cluster starts with one, three or five")]
+    #[error("--members has {0} nodes, but a cluster starts with one, three or five")]
     MemberCount(usize),
     #[error("{what} must be host:port, but is {address:?}{}", scheme_advice(address))]
     Address { what: &'static str, address: String },
@@ -153,8 +152,12 @@ pub enum ConfigError {
     NoKey,
     #[error("--insecure turns off TLS, so it cannot be combined with --tls, --peer-tls or --tls-names")]
     InsecureWithTls,
-    #[error("the node name {0:?} cannot be used in a certificate; use only ASCII letters, digits, and . _ -")]
+    #[error(
+        "the node name {0:?} cannot be used in a certificate; use only ASCII letters, digits, and . _ - in --name and --members"
+    )]
     NodeName(NodeName),
+    #[error("--tls-names must list DNS names and IP addresses without a scheme or port, but has {0:?}")]
+    TlsName(String),
     #[error("{0} must be at least 1, but is 0")]
     ZeroLimit(&'static str),
     #[error("{0}")]
@@ -217,7 +220,7 @@ impl ServerConfig {
             if self.members[..at].iter().any(|earlier| earlier.name == member.name) {
                 return Err(ConfigError::MemberTwice(member.name.clone()));
             }
-            check_address("peer address", &member.peer_address)?;
+            check_address("each address in --members", &member.peer_address)?;
         }
         if !matches!(self.members.len(), 0 | 1 | 3 | 5) {
             return Err(ConfigError::MemberCount(self.members.len()));
@@ -233,6 +236,7 @@ impl ServerConfig {
         self.check_members()?;
         let listens = [
             ("--listen", Some(&self.listen)),
+            ("--advertise", self.advertise.as_ref()),
             ("--peer-listen", Some(&self.peer_listen)),
             ("--peer-advertise", self.peer_advertise.as_ref()),
             ("--metrics-listen", self.metrics_listen.as_ref()),
@@ -257,11 +261,18 @@ impl ServerConfig {
         if self.key.is_none() {
             return Err(ConfigError::NoKey);
         }
+        if let Some(name) = self.tls_names.iter().find(|name| !is_host(name)) {
+            return Err(ConfigError::TlsName(name.clone()));
+        }
         let is_allowed_in_certificate = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
         let mut names = self.members.iter().map(|member| &member.name).chain([&self.name]);
         let invalid = names.find(|name| !name.as_str().chars().all(is_allowed_in_certificate));
         invalid.map_or(Ok(()), |name| Err(ConfigError::NodeName(name.clone())))
     }
+}
+
+fn is_host(name: &str) -> bool {
+    name.parse::<IpAddr>().is_ok() || name.chars().all(|c| c.is_ascii_alphanumeric() || "._-*".contains(c))
 }
 
 fn scheme_advice(address: &str) -> String {
@@ -318,6 +329,16 @@ mod tests {
         let mut twice = config();
         twice.members[2].name = twice.members[1].name.clone();
         assert!(matches!(twice.check(), Err(ConfigError::MemberTwice(_))));
+    }
+
+    #[test]
+    fn addresses_that_no_client_can_use_are_rejected() {
+        let advertising = ServerConfig { advertise: Some("node1".into()), ..config() };
+        assert!(matches!(advertising.check(), Err(ConfigError::Address { what: "--advertise", .. })));
+        let key = Some(KeySource::File("cluster.key".into()));
+        let tls_names = ["*.example.com", "::1", "node1:7170"].map(str::to_owned).into();
+        let secure = ServerConfig { insecure: false, key, tls_names, ..config() };
+        assert_eq!(secure.check(), Err(ConfigError::TlsName("node1:7170".into())));
     }
 
     #[test]

@@ -216,7 +216,9 @@ impl PeerKeys for Keyring {
 impl Loaded {
     fn new(config: &ServerConfig, files: Files) -> Result<Self, KeyError> {
         let key = match (&config.key, &files.key) {
-            (Some(KeySource::File(path)), Some(text)) => Some(Arc::new(ClusterKey::parse(text, path)?)),
+            (Some(KeySource::File(path)), Some(text)) => {
+                Some(Arc::new(ClusterKey::parse(text, path).map_err(|error| error.in_option("--key"))?))
+            }
             (Some(KeySource::Fixed(key)), _) => Some(key.clone()),
             (Some(KeySource::File(_)), None) | (None, _) => None,
         };
@@ -239,7 +241,7 @@ impl Loaded {
 
     fn check_cluster(&self, expected: Option<ClusterId>) -> Result<(), KeyError> {
         match self.key.as_ref().map(|key| key.cluster_id()).zip(expected) {
-            Some((key, node)) if key != node => Err(KeyError::OtherCluster { key, node }),
+            Some((key, node)) if key != node => Err(KeyError::OtherCluster { key, node }.in_option("--key")),
             Some(_) | None => Ok(()),
         }
     }
@@ -276,12 +278,15 @@ fn hosts(config: &ServerConfig) -> Vec<String> {
 
 impl Files {
     fn read(config: &ServerConfig) -> Result<Self, KeyError> {
-        let open =
-            |port, directory: Option<_>| directory.map(|path| Certificates::open(port, path)).transpose();
+        let open = |option, port, directory: Option<_>| {
+            directory
+                .map(|path| Certificates::open(port, path).map_err(|error| error.in_option(option)))
+                .transpose()
+        };
         Ok(Self {
             key: read_key(config)?,
-            client_port: open(Port::for_clients(config), config.tls.as_deref())?,
-            peer_port: open(Port::Peers(config.name.to_string()), config.peer_tls.as_deref())?,
+            client_port: open("--tls", Port::for_clients(config), config.tls.as_deref())?,
+            peer_port: open("--peer-tls", Port::Peers(config.name.to_string()), config.peer_tls.as_deref())?,
         })
     }
 
@@ -292,7 +297,7 @@ impl Files {
 
 fn read_key(config: &ServerConfig) -> Result<Option<Zeroizing<String>>, KeyError> {
     match &config.key {
-        Some(KeySource::File(path)) => read_private(path).map(Some),
+        Some(KeySource::File(path)) => read_private(path).map(Some).map_err(|error| error.in_option("--key")),
         Some(KeySource::Fixed(_)) | None => Ok(None),
     }
 }

@@ -1,7 +1,7 @@
 //! The errors of key files and certificates.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use palisade_core::ids::ClusterId;
 use palisade_host::tls::TlsError;
@@ -9,7 +9,7 @@ use palisade_host::tls::TlsError;
 /// The reason why a key or a certificate can't be used.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
-    #[error("could not read {path}: {source}{}", read_advice(path, source))]
+    #[error("could not read {path}: {source}{}", read_advice(source))]
     Read { path: PathBuf, source: io::Error },
     #[error("could not write {path}: {source}")]
     Write { path: PathBuf, source: io::Error },
@@ -36,9 +36,18 @@ pub enum KeyError {
     Issue(#[from] rcgen::Error),
     #[error(transparent)]
     Tls(#[from] TlsError),
+    #[error("{option}: {error}")]
+    InOption { option: &'static str, error: Box<Self> },
 }
 
-fn read_advice(path: &Path, error: &io::Error) -> String {
+impl KeyError {
+    /// Names the option of `palisade serve` that leads to the faulty file.
+    pub(crate) fn in_option(self, option: &'static str) -> Self {
+        Self::InOption { option, error: Box::new(self) }
+    }
+}
+
+fn read_advice(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::PermissionDenied => {
             let user = rustix::process::geteuid().as_raw();
@@ -46,9 +55,10 @@ fn read_advice(path: &Path, error: &io::Error) -> String {
                 "; this process runs as user {user}, so make that user the file's owner, and let it enter the directory"
             )
         }
-        // An environment file with Windows line endings causes this.
-        io::ErrorKind::NotFound if path.to_string_lossy().ends_with(char::is_whitespace) => {
-            format!("; the path {path:?} ends with an invisible character")
+        io::ErrorKind::NotADirectory => "; a part of this path must be a directory, but is a file".to_owned(),
+        io::ErrorKind::IsADirectory => {
+            "; pass the path of a file (Docker mounts an empty directory in place of a missing file)"
+                .to_owned()
         }
         _ => String::new(),
     }

@@ -69,9 +69,7 @@ impl ClusterKey {
     /// Parses the content of the file at `path`. Errors never quote the content.
     pub fn parse(text: &str, path: &Path) -> Result<Self, KeyError> {
         let malformed = |why| KeyError::Malformed { path: path.to_owned(), why };
-        let why =
-            if text.trim().is_empty() { "it is empty" } else { "it is incomplete or has another format" };
-        let document: Document = serde_json::from_str(text).map_err(|_| malformed(why))?;
+        let document: Document = serde_json::from_str(text).map_err(|_| malformed(why_unreadable(text)))?;
         let cluster = document.cluster_id.parse().map_err(malformed)?;
         let secret = |entry: &Entry| {
             let mut bytes = SecretBytes::default();
@@ -155,6 +153,19 @@ impl ClusterKey {
         new.as_file().sync_all()?;
         rename(new)?;
         File::open(directory)?.sync_all()
+    }
+}
+
+/// Says what a text is instead of a cluster key.
+fn why_unreadable(text: &str) -> &'static str {
+    if text.trim().is_empty() {
+        "it is empty"
+    } else if text.contains("-----BEGIN ") {
+        "it is a PEM file, such as a TLS key or certificate"
+    } else if text.contains("\"endpoints\"") {
+        "it is a context"
+    } else {
+        "it is incomplete or has another format"
     }
 }
 

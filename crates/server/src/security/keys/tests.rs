@@ -78,3 +78,12 @@ fn the_file_keeps_the_latest_64_retired_keys() {
     assert_eq!(read.public_keys(), key.public_keys());
     assert!(read.retired.iter().map(|key| key.retired_at).eq((2..=65).rev()));
 }
+
+#[test]
+fn another_kind_of_file_is_named_in_the_error() {
+    for (text, kind) in [("-----BEGIN PRIVATE KEY-----", "a PEM file"), (r#"{"endpoints": []}"#, "a context")]
+    {
+        let error = ClusterKey::parse(text, "cluster.key".as_ref()).unwrap_err().to_string();
+        assert!(error.contains(kind), "{error}");
+    }
+}

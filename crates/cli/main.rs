@@ -28,7 +28,7 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches};
 
-use args::values;
+use args::{rule, values};
 use exit::Exit;
 use help::variables;
 use output::{json_log, stderr};
@@ -95,20 +95,21 @@ fn main() -> ExitCode {
 
 /// Parses the command line. The syntax of `palisade lock` depends on whether it contains `--`.
 fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
-    let mut program = values::allow_negative_numbers(help::for_terminal(Cli::command()));
+    let program = rule::without_empty_variables(help::for_terminal(Cli::command()));
+    let mut program = values::allow_negative_numbers(program);
     let command = args::command_word(&words, &program);
     if command == "serve" {
         json_log::select(&words);
-        program = commands::serve::variables::without_unusable(program, &words);
     }
     if !words.iter().any(|word| word == "--") {
         program = program.mut_subcommand("lock", commands::lock::without_separator);
     }
     let matches = program.try_get_matches_from_mut(&words).map_err(|error| {
-        help::hints::with_variable(help::hints::with_hint(error, command), program.find_subcommand(command))
+        variables::name_source(help::hints::with_hint(error, command), program.find_subcommand(command))
     })?;
+    rule::check(&program, &matches)?;
     let mut cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut program))?;
-    // Ignore PALISADE_ENDPOINTS if it is empty, or if `--context` or PALISADE_CONTEXT names a context. The endpoints of such a
+    // Ignore PALISADE_ENDPOINTS if it lists nothing, or if `--context` or PALISADE_CONTEXT names a context. The endpoints of such a
     // context can be replaced only by the flag `--endpoints`.
     let ignore_variable = cli.globals.named_context().is_some()
         || cli.globals.endpoints.iter().all(|item| item.trim().is_empty());
@@ -177,6 +178,29 @@ mod tests {
         assert_eq!((parsed.names, parsed.run.nonblock), (vec!["nightly".to_owned()], true));
         assert_eq!(parsed.command, ["rsync", "-n", "a", "b"]);
         assert!(lock(&["nightly"]).unwrap().command.is_empty());
+    }
+
+    #[test]
+    fn a_stray_character_is_an_error_at_every_level() {
+        for (line, option) in [
+            ("--context ~/a.json status", "--context"),
+            ("status --endpoints 'a:1,b:1'", "--endpoints"),
+            ("serve --name n1 --join a:1 --data-dir $STATE/data", "--data-dir"),
+            ("serve --name n1 --join a:1 --data-dir data --key=", "--key"),
+            ("key new \"cluster.key\"", "FILE"),
+        ] {
+            let words = ["palisade"].into_iter().chain(line.split(' ')).map(OsString::from).collect();
+            let error = parse(words).unwrap_err().to_string();
+            assert!(error.contains(&format!("invalid value for {option}: ")), "{line}: {error}");
+        }
+    }
+
+    #[test]
+    fn free_text_stays_as_it_is() {
+        let text = "'$HOME' # text\n";
+        let parsed = lock(&["~/a ", "--metadata", text, "--", "echo", text]).unwrap();
+        assert_eq!([&parsed.names[0], &parsed.metadata], ["~/a ", text]);
+        assert_eq!(parsed.command, ["echo", text]);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Options that every command accepts.
 
 pub(crate) mod files;
+pub(crate) mod rule;
 pub(crate) mod values;
 
 use std::ffi::OsString;
@@ -69,12 +70,6 @@ impl Globals {
         }
         let endpoints = without_names(&self.endpoints);
         let mut found = match self.named_context() {
-            Some(path) if files::is_secret(path.as_os_str()) => {
-                return Err(ContextError::Read {
-                    path: "the context".into(),
-                    message: files::NOT_A_PATH.to_owned(),
-                });
-            }
             Some(path) if files::is_standard_stream(path) => {
                 ContextInUse { context: context_from_stdin(path)?, path: None }
             }

@@ -107,18 +107,13 @@ fn fitting<T: TryFrom<u64>>(number: u64) -> Result<T, String> {
     T::try_from(number).map_err(|_| format!("{number} is too large"))
 }
 
-/// Parses the environment variable of a flag. An empty one counts as missing.
+/// Parses the environment variable of a flag.
 pub(crate) fn boolean(text: &str) -> Result<bool, String> {
     match text.trim().to_lowercase().as_str() {
         "true" | "1" | "yes" | "y" | "on" => Ok(true),
-        "false" | "0" | "no" | "n" | "off" | "" => Ok(false),
+        "false" | "0" | "no" | "n" | "off" => Ok(false),
         _ => Err("use true or false".to_owned()),
     }
-}
-
-/// Removes the blanks around a value, such as an address.
-pub(crate) fn trimmed(text: &str) -> Result<String, String> {
-    Ok(text.trim().to_owned())
 }
 
 /// Returns the addresses in a list. It can have the form of `--members`, whose names are dropped.

@@ -1,16 +1,17 @@
 //! `palisade config show`: the options that a command would use, and where each comes from. It needs no cluster.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 
 use anyhow::Context;
+use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, Subcommand};
 use serde_json::{Value, json};
 
-use crate::args::files;
-use crate::args::{Globals, command_word};
+use crate::args::{Globals, command_word, rule};
 use crate::exit::Exit;
 use crate::exit::failure::Failure;
+use crate::help::variables;
 use crate::output::{Output, table};
 
 /// `palisade config`
@@ -53,12 +54,7 @@ pub(crate) fn run(globals: &Globals, command: &ConfigCommand, program: Command) 
         arguments.line.clone()
     };
     let line: Vec<_> = std::iter::once(OsString::from("palisade")).chain(typed).collect();
-    let is_serve = command_word(&line, &program) == "serve";
-    let program = if is_serve { super::serve::variables::without_unusable(program, &line) } else { program };
-    // The options can also be shown for a command line without its required arguments.
-    let program = program.ignore_errors(true);
-    let matches = program.clone().try_get_matches_from(line);
-    let matches = matches.map_err(|error| Failure::new(Exit::USAGE, error))?;
+    let matches = parse(&program, &line).map_err(|error| Failure::new(Exit::USAGE, error))?;
     // Find the innermost subcommand, such as `break` in `admin break`. Its matches include the global options.
     let (mut command, mut inner_matches) = (&program, &matches);
     while let Some((name, inner)) = inner_matches.subcommand() {
@@ -74,15 +70,25 @@ pub(crate) fn run(globals: &Globals, command: &ConfigCommand, program: Command) 
     Ok(Exit::OK)
 }
 
+/// Parses a command line that may lack required arguments. Fails for a value that the command would reject.
+fn parse(program: &Command, line: &[OsString]) -> Result<ArgMatches, clap::Error> {
+    let parser = rule::without_empty_variables(program.clone());
+    let matches = match parser.clone().try_get_matches_from(line) {
+        Err(error) if matches!(error.kind(), ErrorKind::ValueValidation | ErrorKind::InvalidValue) => {
+            return Err(variables::name_source(error, program.find_subcommand(command_word(line, program))));
+        }
+        Ok(_) | Err(_) => parser.ignore_errors(true).try_get_matches_from(line)?,
+    };
+    rule::check(program, &matches)?;
+    Ok(matches)
+}
+
 fn settings<'a>(arguments: impl Iterator<Item = &'a Arg>, matches: &ArgMatches) -> Vec<Setting> {
     let known = arguments.filter(|arg| !matches!(arg.get_id().as_str(), "help" | "version"));
     let known = known.filter_map(|arg| {
         let id = arg.get_id().as_str();
         let raw = matches.try_get_raw(id).ok()?;
-        let shown =
-            |value| if files::is_secret(value) { OsStr::new("(a secret instead of a path)") } else { value };
-        let values =
-            raw.into_iter().flatten().map(|value| shown(value).to_string_lossy().into_owned()).collect();
+        let values = raw.into_iter().flatten().map(|value| value.to_string_lossy().into_owned()).collect();
         let origin = match matches.value_source(id) {
             Some(ValueSource::CommandLine) => "flag",
             Some(ValueSource::EnvVariable) => "environment",

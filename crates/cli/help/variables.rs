@@ -1,7 +1,11 @@
-//! Warns of environment variables that look like a misspelling of ours.
+//! Warns of environment variables that look like a misspelling of ours, and names those that cause an error.
 //!
 //! Other names with our prefix get no warning: users have their own, and Kubernetes sets `PALISADE_PORT` for a service `palisade`.
 
+use std::collections::BTreeSet;
+
+use crate::args::rule;
+use crate::help::hints;
 use crate::help::topics::ENVIRONMENT;
 
 const PREFIX: &str = "PALISADE_";
@@ -12,6 +16,26 @@ const SET_FOR_COMMANDS: &str = "LOCK TOKEN SLOT HELD SEQUENCER_FILE SESSION SAFE
 /// Returns the variables through which a command learns of a lock that is held for it.
 pub(crate) fn of_holds() -> impl Iterator<Item = String> {
     SET_FOR_COMMANDS.split_whitespace().chain(["SEQUENCER"]).map(|end| format!("{PREFIX}{end}"))
+}
+
+/// Names the variable whose value a parser of this command, or of one of its subcommands, has rejected.
+pub(crate) fn name_source(error: clap::Error, command: Option<&clap::Command>) -> clap::Error {
+    let subcommands = command.into_iter().flat_map(clap::Command::get_subcommands);
+    subcommands.map(Some).fold(hints::with_variable(error, command), name_source)
+}
+
+/// Adds to an error of `palisade serve` which of the options that it mentions come from variables. The node knows only the options.
+pub(crate) fn with_sources(message: &str) -> String {
+    let is_flag = |option: &str| {
+        std::env::args_os().any(|word| word.to_string_lossy().split('=').next() == Some(option))
+    };
+    let source = |option: &str| {
+        let name = format!("{PREFIX}{}", option.strip_prefix("--")?.to_uppercase().replace('-', "_"));
+        let is_source = rule::variable(&name).is_some() && !is_flag(option);
+        is_source.then(|| format!("; {option} comes from the variable {name}"))
+    };
+    let words: BTreeSet<&str> = message.split(|c: char| !c.is_ascii_lowercase() && c != '-').collect();
+    std::iter::once(message.to_owned()).chain(words.into_iter().filter_map(source)).collect()
 }
 
 pub(crate) fn warn_of_misspellings() {

@@ -1,4 +1,4 @@
-//! Tests the JSON log of `palisade serve`, and the environment variables that earlier releases didn't read.
+//! Tests the JSON log of `palisade serve`, and how it treats empty and invalid variables.
 
 use std::time::Duration;
 
@@ -18,8 +18,7 @@ fn with_variables(variables: &[&str]) -> Live {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_line_of_a_json_log_is_an_object() {
-    let variables =
-        ["PALISADE_LOG_FORMAT=json", "PALISADE_AUDIT=1", "PALISADE_DATADIR=x", "PALISADE_WATCHES_MAX=many"];
+    let variables = ["PALISADE_LOG_FORMAT=json", "PALISADE_AUDIT=1", "PALISADE_DATADIR=x"];
     let mut live = with_variables(&variables).started().await;
     let name = r#"orders/"7"\x"#;
     let client = live.client(Duration::from_secs(60));
@@ -39,10 +38,7 @@ async fn every_line_of_a_json_log_is_an_object() {
     let find =
         |text: &str| lines.iter().find(|line| line["message"].as_str().unwrap().contains(text)).unwrap();
     assert!(find("started the node")["io_threads"].is_number());
-    assert_eq!(
-        [&find("PALISADE_DATADIR")["level"], &find("PALISADE_WATCHES_MAX")["level"]],
-        ["WARN", "WARN"]
-    );
+    assert_eq!(find("PALISADE_DATADIR")["level"], "WARN");
 }
 
 #[test]
@@ -60,48 +56,47 @@ fn errors_at_startup_are_json_too() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_starts_whatever_the_new_variables_contain() {
+async fn empty_and_foreign_variables_do_not_stop_a_node() {
     let variables = [
-        "PALISADE_LOG_FORMAT=xml",
-        "PALISADE_REPLACE_AFTER=5",
-        "PALISADE_TOKENS_ABOVE=-1",
-        "PALISADE_SNAPSHOT_COUNT=",
-        "PALISADE_SNAPSHOT_CATCHUP_ENTRIES=all",
-        "PALISADE_WATCHES_MAX=1e3",
+        "PALISADE_CLUSTER=",
+        "PALISADE_JOIN=",
+        "PALISADE_ADVERTISE=",
+        "PALISADE_TLS=",
+        "PALISADE_TLS_NAMES=",
+        "PALISADE_CALLS_MAX=",
         "PALISADE_WATCH_HISTORY= ",
-        "PALISADE_WATCH_BUFFER=99999999999999999999999",
+        "PALISADE_PORT=tcp://10.0.0.1:7170",
+        "PALISADE_SERVICE_HOST=10.0.0.1",
     ];
     let live = with_variables(&variables).started().await;
-    for variable in variables {
-        let warning = format!("warning: ignoring {}=", variable.split('=').next().unwrap());
-        assert!(live.cluster.log(0).contains(&warning), "{warning}");
-    }
+    assert!(!live.cluster.log(0).contains("PALISADE_"), "{}", live.cluster.log(0));
 }
 
 #[test]
-fn timeouts_from_variables_apply_unless_they_conflict() {
-    let election_min = |variables: &[(&str, &str)], flags: &[&str]| {
-        let mut command = palisade();
-        let output = command
-            .args(["config", "show", "--", "serve"])
-            .args(flags)
-            .envs(variables.iter().copied())
-            .output()
-            .unwrap();
-        let shown = String::from_utf8(output.stdout).unwrap();
-        let value =
-            shown.lines().find_map(|line| line.strip_prefix("--election-min")).unwrap().trim().to_owned();
-        (value, String::from_utf8(output.stderr).unwrap().contains("ignoring PALISADE_ELECTION_MIN"))
-    };
-    let (min, max) = (("PALISADE_ELECTION_MIN", "1s"), ("PALISADE_ELECTION_MAX", "2s"));
-    assert_eq!(election_min(&[min, max], &[]), ("1s".to_owned(), false));
-    assert_eq!(election_min(&[min], &["--election-max=3s"]), ("1s".to_owned(), false));
-    for (variables, flags) in [
-        (&[min][..], &[][..]),
-        (&[min, max], &["--election-max=500ms"]),
-        (&[min, ("PALISADE_ELECTION_MAX", "1000.5ms")], &[]),
-        (&[min, max, ("PALISADE_HEARTBEAT", "0.5ms")], &[]),
+fn an_invalid_variable_is_named_with_its_option() {
+    let directory = tempfile::tempdir().unwrap();
+    for (arguments, option, value) in [
+        ("serve", "data-dir", "\"data\""),
+        ("serve", "cluster", "prod # main"),
+        ("serve", "tokens-above", "1e18"),
+        ("serve", "election-min", "1s"),
+        ("serve", "members", "n1=127.0.0.1"),
+        ("serve", "key", "missing.key"),
+        ("config show -- serve", "watches-max", "many"),
+        ("context show", "context", "~/root.json"),
+        ("context new --key missing.key", "readable", "maybe"),
     ] {
-        assert_eq!(election_min(variables, flags), ("150ms".to_owned(), true), "{variables:?} {flags:?}");
+        let variable = format!("PALISADE_{}", option.to_uppercase().replace('-', "_"));
+        let mut command = palisade();
+        command.current_dir(directory.path()).args(arguments.split(' ')).envs([
+            ("PALISADE_NAME", "n1"),
+            ("PALISADE_MEMBERS", "n1=127.0.0.1:1"),
+            ("PALISADE_DATA_DIR", "data"),
+            ("PALISADE_KEY", "missing.key"),
+        ]);
+        let output = command.env(&variable, value).output().unwrap();
+        let said = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(2), "{variable}: {said}");
+        assert!(said.contains(&format!("--{option}")) && said.contains(&variable), "{variable}: {said}");
     }
 }

@@ -32,6 +32,7 @@ def test_nodes_start_with_blanks_between_members(cluster, true):
         for at in range(3):
             serve = [PROGRAM, "serve", "--name", f"n{at}", "--data-dir", cluster.data / true / str(at), "--listen", clients[at]]
             nodes.append(subprocess.Popen([*serve, "--peer-listen", peers[at]], env=variables))
+        subprocess.run([PROGRAM, "init", "--endpoints", clients[0]], env={}, check=True)
         status = [PROGRAM, "status", "--endpoints", f"http://{clients[0]}/"]
         wait_until(lambda: "3 of 3" in subprocess.run(status, env={}, capture_output=True, text=True).stdout, "all nodes vote")
     finally:
@@ -62,6 +63,13 @@ def test_rights_and_limits_mean_what_they_say(palisade):
 
 def test_date_without_a_time_is_accepted(palisade):
     assert palisade("incidents", "--since", "2026-01-01").stdout.startswith("LOCK")
+
+
+def test_path_with_shell_syntax_creates_nothing(palisade):
+    for path in ['"new.key"', "new.key # mine", "$NAME.key", "new.key\n"]:
+        assert "invalid value for FILE" in palisade("key", "new", path, code=2).stderr
+    assert not list(Path().iterdir())
+    palisade("key", "new", "my key #2")
 
 
 def test_misspelled_variable_gets_a_warning(palisade):

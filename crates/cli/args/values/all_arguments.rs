@@ -1,10 +1,12 @@
-//! Checks that every argument of every command accepts the spellings of docs/reference/input.md. clap gives the value of an
-//! environment variable to the same parser.
+//! Checks that every argument of every command accepts the spellings of docs/reference/input.md, and rejects what can't be
+//! meant. clap gives the value of an environment variable to the same parser.
 
-use std::any::TypeId;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Arg, ArgAction, Command, CommandFactory};
+
+use crate::args::rule::{self, has_type};
 
 /// Returns the arguments of a command and its subcommands, each with a name for messages.
 fn arguments(command: &Command) -> Vec<(String, Arg)> {
@@ -13,13 +15,10 @@ fn arguments(command: &Command) -> Vec<(String, Arg)> {
     all.map(|(name, arg)| (format!("{} {name}", command.get_name()), arg)).collect()
 }
 
-fn has_type<T: 'static>(arg: &Arg) -> bool {
-    arg.get_value_parser().type_id() == TypeId::of::<T>()
-}
-
 fn accepts(arg: &Arg, text: &str) -> bool {
     let alone = Arg::new("value").value_parser(arg.get_value_parser().clone());
     Command::new("palisade").arg(alone).try_get_matches_from(["palisade", text]).is_ok()
+        && rule::fault(arg, text).is_none()
 }
 
 /// Asserts that the selected arguments accept all spellings, and that there are at least `count_min` such arguments.
@@ -70,6 +69,49 @@ fn every_size_can_have_a_unit() {
 
 #[test]
 fn every_variable_of_a_flag_accepts_all_spellings() {
-    let spellings = ["true", "1", "yes", "on", "false", "0", "no", "off", ""];
+    let spellings = ["true", "1", "yes", "on", "false", "0", "no", "off"];
     check(|arg| arg.get_env().is_some() && matches!(arg.get_action(), ArgAction::SetTrue), &spellings, 3);
+}
+
+#[test]
+fn every_path_can_have_inner_spaces_and_punctuation() {
+    let paths = ["/mnt/my disk #2/data", "/home/o'brien/a#b", "./~", "./\"old\"", "/srv/c$/a~", "données"];
+    check(has_type::<PathBuf>, &paths, 15);
+}
+
+#[test]
+fn only_free_text_can_have_shell_syntax() {
+    let anywhere = [
+        "\"a\"",
+        "'a'",
+        "“a”",
+        "a\"",
+        "a # b",
+        "a #b",
+        "~/a",
+        "$A/b",
+        "a/${B}",
+        "$(A)",
+        "{{ a }}",
+        "a\u{1b}",
+        "\u{feff}a",
+    ];
+    for (name, arg) in arguments(&crate::Cli::command()) {
+        let blanks =
+            [" a", "a ", "a\n", "a\r", "a\tb", "a\u{a0}"].into_iter().filter(|_| rule::keeps_blanks(&arg));
+        for text in anywhere.into_iter().chain(blanks) {
+            assert_eq!(rule::fault(&arg, text).is_none(), rule::is_free_text(&arg), "{name}: {text:?}");
+        }
+    }
+}
+
+#[test]
+fn no_path_and_no_option_of_a_node_is_free_text() {
+    let all = arguments(&crate::Cli::command());
+    for (name, arg) in all.iter().filter(|(_, arg)| rule::is_free_text(arg)) {
+        assert!(!has_type::<PathBuf>(arg) && !name.starts_with("palisade serve "), "{name}");
+    }
+    for long in rule::FREE_TEXT.split(' ') {
+        assert!(all.iter().any(|(_, arg)| arg.get_long() == Some(long)), "no command has --{long}");
+    }
 }

@@ -14,14 +14,16 @@ use palisade_server::{
 };
 
 use crate::args::files;
-use crate::args::values::{Count, CountParser, boolean, bytes, count, duration, trimmed, without_names};
+use crate::args::values::{Count, CountParser, boolean, bytes, count, duration, without_names};
 use crate::output::json_log::{self, LogFormat};
+
+const EXIT_CODES: &str = "Exit codes: 0 stopped by a signal, 1 data or disk error, 2 invalid settings or rejected by the cluster, 3 address in use.";
+const FIRST_START: &str = "Start all nodes with the same --members, and then run `palisade init` once to create the cluster. You need \
+                           --join only to add a node later.";
 
 /// Arguments of `palisade serve`.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Exit codes: 0 stopped by a signal, 1 data or disk error, 2 invalid settings or rejected by the cluster, 3 address in use."
-)]
+#[command(after_help = EXIT_CODES, after_long_help = format!("{FIRST_START}\n\n{EXIT_CODES}"))]
 pub(crate) struct ServeArgs {
     /// Name of this node; to replace a dead node, reuse its name with an empty --data-dir
     #[arg(long, env = "PALISADE_NAME", value_parser = NodeName::new)]
@@ -32,20 +34,20 @@ pub(crate) struct ServeArgs {
     /// Initial members and their peer addresses, as comma-separated name=host:port; must be the same on all nodes
     #[arg(long, env = "PALISADE_MEMBERS", required_unless_present = "join", value_parser = members)]
     pub(crate) members: Vec<Members>,
-    /// Join a running cluster through these comma-separated peer addresses, and never bootstrap a new one
+    /// Add this node to a running cluster through these comma-separated peer addresses
     #[arg(long, env = "PALISADE_JOIN", value_name = "HOST:PORT", value_delimiter = ',')]
     pub(crate) join: Vec<String>,
     /// Address to listen on for clients (gRPC and HTTP)
-    #[arg(long, env = "PALISADE_LISTEN", value_parser = trimmed, default_value = "127.0.0.1:7170")]
+    #[arg(long, env = "PALISADE_LISTEN", default_value = "127.0.0.1:7170")]
     pub(crate) listen: String,
     /// Address to advertise to clients; required behind NAT or when listening on 0.0.0.0 [default: --listen]
-    #[arg(long, env = "PALISADE_ADVERTISE", value_parser = trimmed, hide_short_help = true)]
+    #[arg(long, env = "PALISADE_ADVERTISE", hide_short_help = true)]
     pub(crate) advertise: Option<String>,
     /// Address to listen on for peers; keep it unreachable for clients
-    #[arg(long, env = "PALISADE_PEER_LISTEN", value_parser = trimmed, default_value = "127.0.0.1:7171")]
+    #[arg(long, env = "PALISADE_PEER_LISTEN", default_value = "127.0.0.1:7171")]
     pub(crate) peer_listen: String,
     /// Address to advertise to other nodes [default: this node's address in --members, or else --peer-listen]
-    #[arg(long, env = "PALISADE_PEER_ADVERTISE", value_parser = trimmed, hide_short_help = true)]
+    #[arg(long, env = "PALISADE_PEER_ADVERTISE", hide_short_help = true)]
     pub(crate) peer_advertise: Option<String>,
     /// Promote a learner to replace a voter that has been unreachable for this long (at least 3s)
     #[arg(long, env = "PALISADE_REPLACE_AFTER", value_parser = duration, default_value = "10m", hide_short_help = true, help_heading = "Timing")]
@@ -55,7 +57,7 @@ pub(crate) struct ServeArgs {
     #[arg(long, env = "PALISADE_TOKENS_ABOVE", value_name = "TOKEN", value_parser = crate::args::values::count_in::<u64>(0..=TOKEN_BASE_MAX - 1), hide_short_help = true)]
     pub(crate) tokens_above: Option<u64>,
     /// Additional address for metrics and health checks
-    #[arg(long, env = "PALISADE_METRICS_LISTEN", value_parser = trimmed, hide_short_help = true)]
+    #[arg(long, env = "PALISADE_METRICS_LISTEN", hide_short_help = true)]
     pub(crate) metrics_listen: Option<String>,
     /// Directory for the Raft log and snapshots, on a local disk
     #[arg(long, env = "PALISADE_DATA_DIR")]
@@ -271,4 +273,19 @@ fn members(text: &str) -> Result<Members, String> {
         .flat_map(|part| if part.matches('=').count() > 1 { list_items(part).collect() } else { vec![part] })
         .map(member)
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    #[test]
+    fn every_option_has_the_variable_of_its_name() {
+        let program = crate::Cli::command();
+        for option in program.find_subcommand("serve").unwrap().get_arguments() {
+            let expected =
+                format!("PALISADE_{}", option.get_long().unwrap().to_uppercase().replace('-', "_"));
+            assert_eq!(option.get_env(), Some(expected.as_ref()));
+        }
+    }
 }

@@ -1,16 +1,15 @@
 //! `palisade serve`: runs one node until a signal stops it or it fails.
 
 mod args;
-pub(crate) mod variables;
 
 use palisade_host::Host;
 use palisade_server::{Node, keep_running};
 use tokio::signal::unix::{SignalKind, signal};
 
 pub(crate) use self::args::ServeArgs;
-use crate::args::files;
 use crate::exit::Exit;
 use crate::exit::failure::Failure;
+use crate::help::variables;
 
 /// Disables core dumps and raises the limit of open files. Call this before the node reads the cluster key.
 pub(crate) fn prepare_process() {
@@ -48,7 +47,6 @@ fn survive_hangups() -> std::io::Result<()> {
 }
 
 pub(crate) async fn run(arguments: &ServeArgs) -> Result<Exit, Failure> {
-    arguments.key.as_deref().map(files::check_key_path).transpose()?;
     survive_hangups()?;
     disable_huge_pages();
     let config = arguments.config();
@@ -61,7 +59,10 @@ pub(crate) async fn run(arguments: &ServeArgs) -> Result<Exit, Failure> {
         );
     }
     let io_threads = config.io_threads;
-    let node = Node::start(config, Host::system()).await?;
+    let node = Node::start(config, Host::system()).await.map_err(|error| {
+        let failure = Failure::from(error);
+        Failure::new(failure.exit, anyhow::Error::msg(variables::with_sources(&failure.to_string())))
+    })?;
     tracing::info!(
         node = %arguments.name,
         id = node.id().0,

@@ -11,8 +11,10 @@ use jiff::SpanRelativeTo;
 use jiff::fmt::friendly::SpanParser;
 use palisade_core::rights::{Right, RightError};
 
-const DURATION_FORM: &str = "a duration needs a unit (w, d, h, m, s or ms) after each number, as in 0.5s, 1.5h or 1m30s; \
-                             put larger units first, and write a fraction of a day in hours";
+const DURATION_FORM: &str =
+    "a duration needs a unit (w, d, h, m, s or ms) after each number, as in 0.5s, 1.5h or 1m30s";
+/// About 20,000 years, in seconds. A much longer duration would overflow when it is added to a time.
+const DURATION_MAX: f64 = 6e11;
 
 /// Parses a duration such as 500ms, 1.5 m, 1m 30s or 2 days. Only 0 needs no unit.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
@@ -23,13 +25,29 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     if text.starts_with('-') {
         return Err("it must not be negative".to_owned());
     }
-    // jiff reads a comma as a decimal point, so 1,500ms would be 1.5 ms.
     if text.contains(',') {
         return Err("write a decimal point instead of the comma, as in 1.5s".to_owned());
     }
-    let span = SpanParser::new().parse_span(&text);
-    let length = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
-    length.and_then(Duration::try_from).map_err(|_| DURATION_FORM.to_owned())
+    // jiff alone would demand descending units, and allow a fraction only in the last one, and never in days.
+    let parts = text.as_bytes().chunk_by(|a, b| is_in_number(a) || !is_in_number(b));
+    match parts.map(seconds_of).sum::<Option<f64>>().filter(|_| !text.is_empty()) {
+        Some(seconds) if seconds <= DURATION_MAX => Ok(Duration::from_secs_f64(seconds)),
+        Some(_) => Err("the duration is too long".to_owned()),
+        None => Err(DURATION_FORM.to_owned()),
+    }
+}
+
+fn is_in_number(byte: &u8) -> bool {
+    byte.is_ascii_digit() || *byte == b'.'
+}
+
+/// Converts one number and its unit to seconds.
+fn seconds_of(part: &[u8]) -> Option<f64> {
+    let (number, unit) =
+        str::from_utf8(part).ok()?.split_at(part.iter().position(|byte| !is_in_number(byte))?);
+    let unit = SpanParser::new().parse_span(format!("1{}", unit.trim())).ok()?;
+    let unit = unit.to_duration(SpanRelativeTo::days_are_24_hours()).and_then(Duration::try_from).ok()?;
+    Some(number.parse::<f64>().ok()? * unit.as_secs_f64())
 }
 
 /// Parses a whole number such as 10000, 10,000 or 10_000.
@@ -154,6 +172,14 @@ mod tests {
         assert_eq!(duration("1w 2 days"), Ok(Duration::from_hours(9 * 24)));
         assert_eq!(duration("0s"), Ok(Duration::ZERO));
         assert_eq!(duration("0"), Ok(Duration::ZERO));
+    }
+
+    #[test]
+    fn duration_can_have_any_fraction_and_order() {
+        assert_eq!(duration("1.5d"), Ok(Duration::from_hours(36)));
+        assert_eq!(duration("30s1m"), Ok(Duration::from_secs(90)));
+        assert_eq!(duration(".5s"), Ok(Duration::from_millis(500)));
+        assert!(duration("99999999999999w").is_err_and(|why| why.contains("too long")));
     }
 
     #[test]

@@ -59,7 +59,7 @@ fn every_number_can_have_groups_and_blanks() {
 #[test]
 fn every_duration_accepts_all_spellings() {
     let is_duration = |arg: &Arg| has_type::<Duration>(arg) || (accepts(arg, "10s") && !accepts(arg, "word"));
-    check(is_duration, &["1500ms", "1.5 s", "10sec", "1m 30s", "2 days", "2H"], 20);
+    check(is_duration, &["1500ms", "1.5 s", "10sec", "1m 30s", "0.5 days", "2H"], 20);
 }
 
 #[test]

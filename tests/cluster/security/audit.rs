@@ -1,5 +1,8 @@
 //! Tests that the audit log says who did what, and that a flood of refusals can't fill it.
 
+use std::collections::BTreeMap;
+use std::mem::discriminant;
+
 use palisade_proto::v1::{self, request::Op};
 use palisade_testkit::live::{Live, Raw, eventually, name, new_key};
 use serde_json::{Value, json};
@@ -67,5 +70,22 @@ async fn several_slots_of_one_request_are_logged_in_one_line() {
     for message in ["granted", "ended"] {
         let fields = json!({ "message": message, "lock": "orders/pool", "slots": 9 });
         eventually(message, async || lines_with(&live, 0, &fields).pop()).await;
+    }
+}
+
+#[tokio::test]
+async fn each_field_of_a_json_log_has_one_type() {
+    let (live, _root, worker) = start_with_worker(1, &["--log-format=json"]).await;
+    lock_as(&live, &worker, "orders/1").await;
+    for message in ["started the node", "leader ready", "granted"] {
+        eventually(message, async || lines_with(&live, 0, &json!({ "message": message })).pop()).await;
+    }
+    // Only an upgrade logs the cluster version, which is a number.
+    let mut first = BTreeMap::from([("version".to_owned(), json!(1))]);
+    for line in lines_with(&live, 0, &json!({})) {
+        for (field, value) in line.as_object().unwrap() {
+            let earlier = first.entry(field.clone()).or_insert_with(|| value.clone());
+            assert_eq!(discriminant(&*earlier), discriminant(value), "{field} was {earlier} before {line}");
+        }
     }
 }

@@ -69,7 +69,7 @@ pub(crate) async fn run(arguments: &ServeArgs) -> Result<Exit, Failure> {
         clients = %node.client_address(),
         peers = %node.peer_address(),
         data = %arguments.data_dir.display(),
-        version = env!("CARGO_PKG_VERSION"),
+        release = env!("CARGO_PKG_VERSION"),
         commit = env!("BUILD_COMMIT"),
         io_threads,
         "started the node"

@@ -247,7 +247,7 @@ fn write_event(index: u64, event: &Event, slots: usize) {
             tracing::info!(target: "audit", index, session = session.0, %client, "session opened");
         }
         Event::Cluster(ClusterEvent::LeaderReady { node, term, .. }) => {
-            tracing::info!(target: "audit", index, node = node.0, term = term.0, "leader ready");
+            tracing::info!(target: "audit", index, node_id = node.0, term = term.0, "leader ready");
         }
         Event::Lock(LockEvent::Broken { lock, slot, token, by }) => {
             tracing::info!(target: "audit", index, token = token.get(), %lock, slot = slot.0, %by, "broken");

@@ -196,6 +196,11 @@ mod tests {
     }
 
     #[test]
+    fn a_wait_above_the_limit_is_refused() {
+        assert!(lock(&["a", "--wait", "36h"]).unwrap_err().to_string().contains("at most 24h"));
+    }
+
+    #[test]
     fn free_text_stays_as_it_is() {
         let text = "'$HOME' # text\n";
         let parsed = lock(&["~/a ", "--metadata", text, "--", "echo", text]).unwrap();

@@ -17,7 +17,9 @@ use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use palisade_testkit::sim::{Cuts, DNS_CASES, Report, SLOW_CASES, Scenario, crash_storage, now, run};
+use palisade_testkit::sim::{
+    Cuts, DNS_CASES, ROLLBACK_CASES, Report, SLOW_CASES, Scenario, crash_storage, now, run,
+};
 use parking_lot::Mutex;
 use tempfile::TempDir;
 use tracing_subscriber::fmt::format::Writer;
@@ -202,6 +204,12 @@ fn slow_failed_or_changing_dns_takes_nothing_away() {
         &seeds_for_cases(DNS_CASES),
         &[],
     );
+}
+
+#[test]
+fn restored_disks_and_wrong_clocks_repeat_no_token() {
+    let seeds = seeds_for_cases(ROLLBACK_CASES);
+    check_all("restored_disks_and_wrong_clocks_repeat_no_token", Scenario::rollback, &seeds, &[]);
 }
 
 /// Each run replicates megabytes, so even a long search plays only a few seeds.

@@ -46,12 +46,21 @@ pub(crate) fn check(command: &Command, matches: &ArgMatches) -> Result<(), clap:
 
 fn check_argument(arg: &Arg, matches: &ArgMatches) -> Result<(), clap::Error> {
     let id = arg.get_id().as_str();
+    // A data directory stores these names, however odd they are, and a node refuses to start with others.
+    if matches!(id, "cluster" | "name") && has_data(matches) {
+        return Ok(());
+    }
     let Ok(Some(mut values)) = matches.try_get_raw(id) else { return Ok(()) };
     let Some(why) = values.find_map(|value| fault(arg, &value.to_string_lossy())) else { return Ok(()) };
     let option = arg.get_long().map_or_else(|| id.to_uppercase(), |long| format!("--{long}"));
     let source = arg.get_env().filter(|_| matches.value_source(id) == Some(ValueSource::EnvVariable));
     let source = source.map(|name| format!(" from the variable {}", name.display())).unwrap_or_default();
     Err(clap::Error::raw(ErrorKind::ValueValidation, format!("invalid value for {option}{source}: {why}\n")))
+}
+
+fn has_data(matches: &ArgMatches) -> bool {
+    let directory = matches.try_get_one::<PathBuf>("data_dir").ok().flatten();
+    directory.is_some_and(|directory| directory.join("snapshots").exists())
 }
 
 /// Explains why a value of this argument can't be meant. The text repeats the value unless it is a secret.

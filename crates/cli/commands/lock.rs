@@ -4,7 +4,6 @@ use std::ffi::OsString;
 use std::io::{self, IsTerminal};
 
 use anyhow::ensure;
-use clap::builder::FalseyValueParser;
 use clap::{ArgAction, Args};
 use palisade_client::Part;
 use palisade_core::ids::LockName;
@@ -71,7 +70,7 @@ pub(crate) struct LockArgs {
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true, hide_short_help = true)]
     pub(crate) metadata: String,
     /// Report when the lock is granted or busy, even if stderr isn't a terminal
-    #[arg(long, env = "PALISADE_ANNOUNCE", value_parser = FalseyValueParser::new(), hide_short_help = true)]
+    #[arg(long, env = "PALISADE_ANNOUNCE", value_parser = crate::args::values::boolean, hide_short_help = true)]
     announce: bool,
     #[command(flatten)]
     pub(crate) run: RunLockedArgs,

@@ -29,7 +29,7 @@ async fn all_nodes_have_the_same_history_after_a_restart() {
     live.cluster =
         live.cluster.with_arguments(&["--snapshot-count", "40", "--snapshot-catchup-entries", "10"]);
     live.cluster.start_all().unwrap();
-    live.ready().await;
+    live.init().await;
     let client = live.client(TTL);
     let session = client.open_session().await.unwrap();
     let mut tokens = Vec::new();

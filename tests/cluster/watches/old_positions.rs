@@ -17,7 +17,7 @@ async fn a_too_old_log_position_gets_a_snapshot() {
     let mut live = Live::prepare(1);
     live.cluster = live.cluster.with_arguments(&["--watch-history", "10"]);
     live.cluster.start_all().unwrap();
-    live.ready().await;
+    live.init().await;
     let client = live.client(TTL);
     let mut watch = client.watch(of_lock("l"), From::Now);
     let old = first_position(&mut watch).await;
@@ -123,5 +123,28 @@ async fn a_watch_misses_nothing_while_its_node_restarts() {
     let (granted, released) = (next_entry(&mut watch).await, next_entry(&mut watch).await);
     assert_eq!((granted.index, granted.events[0].token), (token, token));
     assert!(released.index > granted.index && released.events[0].token == token);
+    client.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_crosses_an_epoch_unless_its_position_was_skipped() {
+    let mut live = Live::start(1).await;
+    let client = live.client(TTL);
+    let mut watch = client.watch(of_lock("l"), From::Now);
+    first_position(&mut watch).await;
+    let session = client.open_session().await.unwrap();
+    let guard = hold(&session, "l").await;
+    let granted = next_entry(&mut watch).await;
+    live.cluster.kill(0);
+    live.cluster.start_node(0).unwrap();
+    guard.release().await.unwrap();
+    let released = next_entry(&mut watch).await;
+    assert!(released.index > granted.index + 10_000, "the new leader has started no epoch");
+    assert_eq!(released.events[0].token, granted.index);
+
+    // Only a watcher that has seen entries which a rollback erased can have this position.
+    let erased = Position { index: granted.index + 1_000, ..watch.position().unwrap() };
+    let update = next_update(&mut client.watch(of_lock("l"), From::After(erased))).await;
+    assert!(matches!(update, WatchUpdate::Snapshot { missing: Some(Reason::Gap), .. }), "{update:?}");
     client.close().await;
 }

@@ -1,10 +1,10 @@
 """Plays the runs of the suite, and reports them. Start it with the script `run`, which provides the namespaces.
 
-    run [--release-build] [--previous PROGRAM] [fenced] [sled] [mixed] [control]      [default: all]
+    run [--release-build] [--previous PROGRAM] [fenced] [sled] [mixed] [control] [rollback]      [default: all]
 
 `fenced` plays the runs whose shared set has a fence. `sled` plays every fourth of them again with the engine `sled`, and `mixed`
 plays another fourth on a cluster of two releases, if --previous names a build of the older one. `control` plays one short run
-without a fence, which must lose updates.
+without a fence, which must lose updates. `rollback` restores all disks, two and one from older images.
 
 Pass --release-build if PALISADE_BIN is one. It writes no trace of its entries, so the checker compares only what the clients and
 the fence have seen. Its wall clock doesn't jump, because a static binary ignores preloaded libraries.
@@ -29,6 +29,7 @@ import time
 import traceback
 from pathlib import Path
 
+import rollback
 import schedule
 from cluster import PROGRAM, memory_folder, release_ports
 from nodes import Setup
@@ -36,7 +37,7 @@ from trial import Trial
 
 # More power failures would make a history too long for the checker, so they go to further runs.
 CUTS_PER_RUN_MAX = 25
-KINDS = ["fenced", "sled", "mixed", "control"]
+KINDS = ["fenced", "sled", "mixed", "control", "rollback"]
 
 
 def play(options, kind, seed, cuts, totals):
@@ -48,7 +49,7 @@ def play(options, kind, seed, cuts, totals):
     with tempfile.TemporaryDirectory(prefix="palisade-chaos-", dir=memory_folder()) as temporary:
         trial, start = Trial(Path(temporary), options.actors, seed, setup, has_fence=kind != "control"), time.monotonic()
         try:
-            summary = trial.play(rounds)
+            summary = rollback.play(trial.folder, setup) if kind == "rollback" else trial.play(rounds)
         except Exception:
             traceback.print_exc()
             kept = tempfile.mkdtemp(prefix=f"palisade-chaos-{seed}-")
@@ -98,6 +99,7 @@ def main():
     count = max(int(os.environ.get("PALISADE_CHAOS_RUNS") or 1), math.ceil(cuts / CUTS_PER_RUN_MAX))
     runs = [("fenced", seed + number, max(1, (cuts + number) // count)) for number in range(count)]
     runs += [("sled", *run[1:]) for run in runs[::4]] + [("mixed", *run[1:]) for run in runs[::-4]] + [("control", seed, 0)]
+    runs += [("rollback", seed, 1)]
     totals = collections.Counter()
     passed = [play(options, *run, totals) for run in runs if run[0] in options.kinds]
     print(f"{sum(passed)} of {len(passed)} runs passed. {totals.total()} faults struck:", dict(sorted(totals.items())))

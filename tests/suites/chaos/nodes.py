@@ -12,7 +12,7 @@ from pathlib import Path
 
 import fake_clock
 import network
-from cluster import NODES, Cluster, wait_until
+from cluster import NODES, PROGRAM, Cluster, wait_until
 from disk import Disk
 
 # With these settings, a node reuses a segment of its log after a few seconds.
@@ -43,7 +43,7 @@ class Nodes(Cluster):
         self.setup, self._may_stop = setup, set()
         self.environment.setdefault("PALISADE_IO_THREADS", "2")
         if setup.previous:
-            self.programs[1] = setup.previous
+            self.programs = [setup.previous for _ in NODES]
         self.folder, self.key, self.context = folder, folder / "cluster.key", folder / "root.json"
         self.groups, self.disks = [network.new_group() for _ in NODES], []
         self._starts = [itertools.count(1) for _ in NODES]
@@ -56,7 +56,13 @@ class Nodes(Cluster):
             (folder := self.folder / f"n{node + 1}").mkdir()
             fake_clock.set_offset(self.clock_of(node), 0)
             self.disks.append(Disk(folder).__enter__())
-        return super().__enter__()
+        super().__enter__()
+        # A new cluster needs the same release on all nodes, so a mixed one comes from an unfinished upgrade.
+        for node in [0, 2] if self.setup.previous else []:
+            self.programs[node] = PROGRAM
+            with self.killed(node):
+                pass
+        return self
 
     def __exit__(self, *_):
         super().__exit__()

@@ -21,7 +21,7 @@ pub(crate) struct RunLockedArgs {
     /// Give up after this long, such as 30, 30s or 1m30s; 0 means don't wait [default: wait forever]
     ///
     /// With this option, palisade also keeps waiting while the cluster is down.
-    #[arg(short, long, value_name = "DURATION", value_parser = seconds_or_duration, conflicts_with = "nonblock")]
+    #[arg(short, long, value_name = "DURATION", value_parser = wait_limit, conflicts_with = "nonblock")]
     pub(crate) wait: Option<Duration>,
     /// Fail immediately if the lock is not free
     #[arg(short, long, aliases = ["nb", "nonblocking"])]
@@ -100,4 +100,12 @@ fn seconds_or_duration(text: &str) -> Result<Duration, String> {
 /// An empty script would succeed without stopping anybody.
 fn script(text: OsString) -> Result<OsString, &'static str> {
     if text.as_encoded_bytes().trim_ascii().is_empty() { Err("the command is empty") } else { Ok(text) }
+}
+
+fn wait_limit(text: &str) -> Result<Duration, String> {
+    let wait = seconds_or_duration(text)?;
+    if wait > Duration::from_millis(palisade_core::limits::WAIT_MAX.0) {
+        return Err("it must be at most 24h; to wait forever, leave it out".to_owned());
+    }
+    Ok(wait)
 }

@@ -7,8 +7,8 @@
 //!
 //! In a [`Scenario::lasting`], faults overlap, and some never end. The run then also checks that the cluster makes
 //! progress. In a [`Scenario::slow`], it checks that slow links and disks cost no lock in a failover. A
-//! [`Scenario::partition`] has no random faults, but one pattern of cut links. [`Scenario::dns`] and
-//! [`Scenario::lagging`] follow a fixed script.
+//! [`Scenario::partition`] has no random faults, but one pattern of cut links. [`Scenario::dns`],
+//! [`Scenario::lagging`] and [`Scenario::rollback`] follow a fixed script.
 
 mod admin;
 mod cuts;
@@ -23,6 +23,7 @@ mod node;
 mod nodes;
 mod partition;
 mod progress;
+mod rollback;
 mod scenario;
 mod script;
 mod storage;
@@ -40,7 +41,7 @@ use self::world::World;
 
 pub use self::cuts::Cuts;
 pub use self::machine::now;
-pub use self::scenario::{DNS_CASES, SLOW_CASES, Scenario, Script, Slowness};
+pub use self::scenario::{DNS_CASES, ROLLBACK_CASES, SLOW_CASES, Scenario, Script, Slowness};
 pub use self::storage::crash_storage;
 
 /// The result of a run.
@@ -78,6 +79,7 @@ pub fn run(scenario: Scenario) -> Report {
         match script {
             Script::Dns => script::start(&mut sim, &world, &nodes, dns::play),
             Script::Lagging => script::start(&mut sim, &world, &nodes, lagging::play),
+            Script::Rollback => script::start(&mut sim, &world, &nodes, rollback::play),
         }
         run_to_end(&mut sim, &nodes, scenario, |_| {})
     } else if scenario.faults_last {

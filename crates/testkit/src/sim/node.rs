@@ -101,6 +101,10 @@ struct Recorder {
 impl Observer for Recorder {
     fn applied(&mut self, at: EntryMeta, envelope: &Envelope, applied: &Applied, table: &LockTable) {
         self.has_applied = true;
+        // A rollback erases committed entries, so there is no single log that the history could replay.
+        if self.world.scenario.script == Some(Script::Rollback) {
+            return;
+        }
         let mut history = self.world.history.lock();
         history.applied(&self.node, now(), at.index, envelope, applied);
         if at.index.0.is_multiple_of(COMPARE_EVERY) {

@@ -217,6 +217,9 @@ impl Nodes {
             Ok(node) => {
                 machine.lock().replica = Some(node.replica().clone());
                 machine.lock().service.iter_mut().for_each(|service| service.id = Some(node.id()));
+                if join.is_empty() && !(0..MACHINES).any(|node| self.has_data(node)) {
+                    tokio::spawn(node.init());
+                }
                 Exit::Failed(node.failed().await)
             }
             Err(why) => {
@@ -252,6 +255,10 @@ impl Nodes {
 
     pub(crate) fn disk(&self, node: usize) -> SimDisk {
         self.machines[node].lock().disk.clone()
+    }
+
+    pub(crate) fn replica(&self, node: usize) -> Option<Replica> {
+        self.machines[node].lock().replica.clone()
     }
 
     pub(crate) fn flip_bit(&self, node: usize) {

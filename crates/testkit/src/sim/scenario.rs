@@ -19,11 +19,15 @@ const DISTANT_CASE: u64 = 4;
 /// The number of cases of [`Scenario::dns`].
 pub const DNS_CASES: u64 = 6;
 
+/// The number of cases of [`Scenario::rollback`].
+pub const ROLLBACK_CASES: u64 = 7;
+
 /// A fixed sequence of faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Script {
     Dns,
     Lagging,
+    Rollback,
 }
 
 /// What a run adds to the usual times. A round trip usually takes 10 to 20 ms, and a flush 2 ms.
@@ -209,6 +213,11 @@ impl Scenario {
     /// Returns five voters whose leader is cut off from all but one, which lags far behind.
     pub fn lagging(seed: u64) -> Self {
         Self { nodes: 5, script: Some(Script::Lagging), ..Self::dns(seed) }
+    }
+
+    /// Returns a cluster whose disks are restored from older images. Consecutive seeds go through the cases of `rollback.rs`.
+    pub fn rollback(seed: u64) -> Self {
+        Self { script: Some(Script::Rollback), ..Self::dns(seed) }
     }
 
     /// Returns the control for the checks of leases.

@@ -1,4 +1,4 @@
-//! The steps from which the scripted runs (`dns.rs` and `lagging.rs`) are built.
+//! The steps from which the scripted runs (`dns.rs`, `lagging.rs` and `rollback.rs`) are built.
 
 use std::error::Error;
 use std::time::Duration;
@@ -21,7 +21,7 @@ const HEALTHY_WAIT: Duration = Duration::from_secs(30);
 
 pub(super) struct Stage {
     pub(super) actor: Actor,
-    nodes: Nodes,
+    pub(super) nodes: Nodes,
 }
 
 pub(super) fn start<F>(sim: &mut Sim, world: &World, nodes: &Nodes, play: fn(Stage) -> F)

@@ -40,6 +40,7 @@ mod set_limits;
 mod set_metadata;
 mod set_version;
 mod shared_mode;
+mod start_epoch;
 mod test_holders;
 pub(crate) mod test_table;
 mod tick;

@@ -30,6 +30,9 @@ pub(crate) enum Interruption {
 #[derive(Clone, Debug)]
 pub(crate) struct SimDisk(Arc<Mutex<State>>);
 
+/// What a snapshot of a running machine's disk contains.
+pub(crate) struct Image(Files);
+
 #[derive(Debug)]
 struct State {
     dice: Dice,
@@ -114,6 +117,18 @@ impl SimDisk {
             state.files.lose_power(&state.dice);
         }
         (state.struck, state.has_paused) = (None, false);
+    }
+
+    pub(crate) fn image(&self) -> Image {
+        let state = self.0.lock();
+        let mut files = state.files.clone();
+        files.lose_power(&state.dice);
+        Image(files)
+    }
+
+    /// Rolls the disk back. No process may be using it.
+    pub(crate) fn restore(&self, image: &Image) {
+        self.0.lock().files.clone_from(&image.0);
     }
 
     /// Returns the damaged file, or `None` if there is no data.

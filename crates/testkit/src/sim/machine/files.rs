@@ -20,13 +20,13 @@ pub(super) enum Node {
 type Names = BTreeMap<PathBuf, Node>;
 
 /// A change of one directory, which is saved completely or not at all.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Change {
     pub(super) removes: Option<PathBuf>,
     pub(super) adds: Option<(PathBuf, Node)>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Contents {
     pub(super) cached: Vec<u8>,
     durable: Vec<u8>,
@@ -34,7 +34,7 @@ pub(super) struct Contents {
     dirty: BTreeSet<usize>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Files {
     pub(super) contents: Vec<Contents>,
     pub(super) names: Names,

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
-use palisade_testkit::live::{Live, eventually, hold};
+use palisade_testkit::live::{Live, eventually, hold, name};
 
 use super::large_entries::{start_with, write_metadata};
 
@@ -66,4 +66,23 @@ async fn a_leader_sends_a_snapshot_in_place_of_a_damaged_entry() {
     live.node_ready(behind).await;
     wait_for_repair(&live, live.leader().await).await;
     assert_eq!([leader, other].map(|node| live.cluster.ended(node)), [None, None]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repair_does_not_wait_for_a_follower_that_needs_it() {
+    let mut live = Live::start(3).await;
+    let (leader, [behind, other]) = (live.leader().await, live.followers().await);
+    live.cluster.kill(behind);
+    let client = live.client(Duration::from_secs(60));
+    let session = client.open_session().await.unwrap();
+    write_metadata(&session, MARK, 30).await;
+    live.cluster.kill(other);
+    // This request ends the file with an entry that only the lagging follower can commit.
+    let uncommitted = session.lock(name("uncommitted")).acquire();
+    assert!(!matches!(tokio::time::timeout(Duration::from_millis(500), uncommitted).await, Ok(Ok(_))));
+    damage(&live, leader);
+    live.cluster.start_node(behind).unwrap();
+    live.node_ready(behind).await;
+    hold(&session, "orders").await.release().await.unwrap();
+    wait_for_repair(&live, leader).await;
 }

@@ -3,8 +3,11 @@
 //! A repair has three steps:
 //!
 //! 1. The engine continues in a new file, which begins with a copy of the vote and the identity.
-//! 2. Once all entries up to the end of the damaged file are applied, a snapshot saves them.
+//! 2. A snapshot saves the entries up to the end of the damaged file.
 //! 3. These entries are purged, and the engine deletes the file.
+//!
+//! If the file ends with entries that aren't committed, the applied ones are purged first. A follower that needs a damaged entry
+//! gets the snapshot only after that purge, and the leader may need this follower to commit the rest.
 //!
 //! A node that crashes before the last step refuses to start, as it would without a repair.
 
@@ -61,10 +64,10 @@ impl Compaction {
             }
             let Some(end) = self.engine.damage().and_then(|damage| damage.purge_before) else { continue };
             // After a truncation, the file may have no entries left. The engine still frees it only with a further purge.
-            let end = end.max(ends.purged + 1);
+            let end = end.max(ends.purged + 1).min(ends.applied);
             if ends.snapshot >= end {
                 self.purge_before(end).await;
-            } else if ends.applied >= end {
+            } else {
                 self.take_snapshot().await;
             }
         }

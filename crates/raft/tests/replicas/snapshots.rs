@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use palisade_raft::OpenError;
+use palisade_raft::engine::{Done, LogPoint, Record, RecordKind, SavedVote};
 use palisade_raft::snapshot_store::WriteSnapshot;
 use palisade_raft::testing::FakeLeader;
 
@@ -53,7 +54,10 @@ impl SnapshotStore for SlowSnapshots {
 
 /// Starts node 2 with this log and these snapshots. The fake leader is node 1.
 async fn start(memory: &MemoryEngine, snapshots: &MemorySnapshots) -> Replica {
-    let engine: Arc<dyn Engine> = Arc::new(memory.clone());
+    start_on(Arc::new(memory.clone()), snapshots).await
+}
+
+async fn start_on(engine: Arc<dyn Engine>, snapshots: &MemorySnapshots) -> Replica {
     if engine.identity().is_none() {
         save_identity(&engine, identity(NodeId(2))).await.expect("the identity is saved");
     }
@@ -104,4 +108,40 @@ async fn a_node_starts_with_a_snapshot_that_contradicts_its_log() {
     assert_eq!(log.load().expect("the log is readable").log, Some((FIRST_SNAPSHOT + 1, LAST_ENTRY)));
     let status = start(&log, &snapshots).await.status();
     assert_eq!((status.applied, status.last_log), (LogIndex(LAST_ENTRY - 5), LogIndex(LAST_ENTRY - 5)));
+}
+
+/// Starts an operation of an engine, and waits until it is durable.
+async fn durably(operation: impl FnOnce(Done)) {
+    let (sender, result) = tokio::sync::oneshot::channel();
+    operation(Box::new(move |written| drop(sender.send(written))));
+    result.await.expect("the engine reports the result").expect("the operation is durable");
+}
+
+/// The leader of term 2 left uncommitted entries on this node, and the leader of term 3 sent a snapshot of a longer log from
+/// term 1. The node has crashed after it saved the snapshot, but before it purged its log.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_replaces_a_shorter_log_with_a_higher_term() {
+    let snapshots = MemorySnapshots::default();
+    let leader = FakeLeader { replica: start(&MemoryEngine::new(Duration::ZERO), &snapshots).await };
+    assert!(leader.snapshot(1, FIRST_SNAPSHOT).await);
+    for kind in EngineKind::ALL {
+        let dir = TempDir::new().expect("a temporary directory");
+        let open = || kind.open(dir.path()).expect("the log opens");
+        let engine = open();
+        let records = [1, 1, 2, 2].map(|term| Record { term, kind: RecordKind::Blank, body: Bytes::new() });
+        durably(|done| engine.append(0, records.into(), done)).await;
+        durably(|done| engine.save_vote(SavedVote { term: 3, node: 1, granted: true }, done)).await;
+        drop(engine);
+
+        let replica = start_on(open(), &snapshots).await;
+        assert_eq!(replica.status().last_log.0, FIRST_SNAPSHOT, "{kind}: the next entry would leave a hole");
+        replica.shutdown().await;
+        drop(replica);
+        let stored = open().load().expect("the log is readable");
+        assert_eq!(
+            (stored.purged, stored.log),
+            (Some(LogPoint { term: 1, index: FIRST_SNAPSHOT }), None),
+            "{kind}"
+        );
+    }
 }

@@ -47,18 +47,23 @@ pub fn replay(engine: &dyn Engine, snapshots: &dyn SnapshotStore) -> Result<Lock
     Ok(table)
 }
 
-/// Returns whether the log has another entry than the snapshot at the snapshot's last index. Then no later entry was committed.
+/// Returns whether the log ends with entries that the snapshot proves to be uncommitted. Either the log has another entry at the
+/// snapshot's last index, or it ends before that index with a higher term.
 ///
 /// A follower removes such entries when it gets the snapshot from a leader, but it can crash before the removal is on its disk.
+/// openraft compares terms first, so it would take the shorter log for the newer one, and leave a hole after it.
 pub(crate) fn contradicts_snapshot(
     engine: &dyn Engine,
     recovered: &Recovered,
     snapshot: Option<LogPoint>,
 ) -> Result<bool, OpenError> {
-    let is_in_log =
-        |point: &LogPoint| recovered.log.is_some_and(|(first, last)| (first..=last).contains(&point.index));
-    let Some(point) = snapshot.filter(is_in_log) else { return Ok(false) };
-    let records = engine.read(point.index..point.index + 1, READ_BYTES);
+    let (Some((first, last)), Some(point)) = (recovered.log, snapshot) else { return Ok(false) };
+    if point.index < first {
+        return Ok(false);
+    }
+    let index = point.index.min(last);
+    let records = engine.read(index..index + 1, READ_BYTES);
     let records = records.map_err(|source| OpenError::io(engine.path(), source))?;
-    Ok(records.iter().any(|record| record.term != point.term))
+    let contradicts = |term: u64| if index == point.index { term != point.term } else { term > point.term };
+    Ok(records.iter().any(|record| contradicts(record.term)))
 }

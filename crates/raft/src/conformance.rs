@@ -1,9 +1,12 @@
-//! Runs openraft's storage tests with every engine.
+//! Runs openraft's storage tests with every engine, and pins the one place where the log departs from openraft's contract.
 
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::StorageError;
+use openraft::storage::RaftLogReader;
 use openraft::testing::log::{StoreBuilder, Suite};
 use palisade_core::command::Envelope;
 use palisade_core::ids::{ClusterName, NodeId, NodeName};
@@ -12,7 +15,7 @@ use palisade_core::table::LockTable;
 use tempfile::TempDir;
 
 use crate::elections::Elections;
-use crate::engine::{Engine, EngineKind, Identity};
+use crate::engine::{Engine, EngineKind, Identity, Record, RecordKind, TAIL_BYTES, result_of};
 use crate::log_store::LogStore;
 use crate::network::credentials::Credentials;
 use crate::snapshot_store::{FileSnapshots, MemorySnapshots, SnapshotStore};
@@ -88,4 +91,23 @@ async fn memory_passes_the_storage_tests_of_openraft() {
 #[tokio::test(start_paused = true)]
 async fn slow_memory_passes_the_storage_tests_of_openraft() {
     Suite::test_all(Storage::InMemory(Duration::from_millis(2))).await.expect("the storage conforms");
+}
+
+/// `tests/cluster/faults/damaged_log.rs` checks that openraft tolerates the empty result.
+#[tokio::test]
+async fn only_replication_reads_a_damaged_entry_as_nothing() {
+    let dir = TempDir::new().expect("a temporary directory");
+    let open = || EngineKind::Segments.open(dir.path()).expect("the log opens");
+    // The first entry is too old to be kept in memory.
+    let record = Record { term: 1, kind: RecordKind::Command, body: vec![1; TAIL_BYTES / 16].into() };
+    let engine = open();
+    result_of(|done| engine.append(0, vec![record; 20], done)).await.expect("the entries are durable");
+    drop(engine);
+    let (mut log, _machine) = store(open(), Arc::new(MemorySnapshots::default())).await;
+    assert_eq!(log.limited_get_log_entries(0, 1).await.expect("the entry is intact").len(), 1);
+
+    let file = File::options().write(true).open(dir.path().join("segment-000000")).expect("the file opens");
+    file.write_all_at(b"?", 10_000).expect("the file is written");
+    assert!(log.limited_get_log_entries(0, 1).await.expect("the node keeps running").is_empty());
+    assert!(log.try_get_log_entries(0..1).await.is_err());
 }

@@ -146,6 +146,9 @@ impl RaftLogReader<Types> for LogStore {
 
     /// Only the replication calls this. An error would stop the node, and it couldn't start again with a damaged entry. So the
     /// follower gets heartbeats until the repair has purged the entry, and then a snapshot.
+    ///
+    /// openraft's contract forbids the empty result, but openraft sends a heartbeat for it. Waiting for the repair instead would
+    /// deadlock, because a purge waits for this read. `tests/cluster/faults/damaged_log.rs` fails if openraft becomes stricter.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         match self.read(start..end, APPEND_BYTES_MAX).await {
             Err(_) if self.engine.damage().is_some_and(|damage| damage.is_repairable) => {

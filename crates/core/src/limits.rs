@@ -55,6 +55,9 @@ pub const ADMIN_LOCK_DELAY_MAX: Millis = Millis(TTL_MAX.0 + LOCK_DELAY_MAX.0);
 /// Maximum number of sessions in one `ExpireSessions` command, so that applying it doesn't block others for
 /// long.
 pub const EXPIRE_BATCH_MAX: usize = 256;
+/// The leader adds no further session to the expiries that it proposes together once they hold or wait for this many locks.
+/// Ending them blocks a node for tens of milliseconds. A session always ends as a whole, so the last one can exceed the limit.
+pub const EXPIRE_LOCKS_MAX: usize = 8_192;
 
 /// Maximum number of tasks in a reported deadlock.
 ///

@@ -21,6 +21,7 @@ use palisade_host::Moment;
 use super::LeaseClock;
 
 mod deadlines;
+mod large_expiries;
 mod leading;
 mod long_leases;
 mod proposal_results;

@@ -43,11 +43,19 @@ pub(crate) struct Clocks {
     clocks: Pool<LeaseClock>,
     activities: Pool<PendingActivity>,
     results: HashMap<(Id<LeaseClock>, Input), (Id<LeaseClock>, Output)>,
+    /// `due` only counts locks in its table, and a search has too few to reach `EXPIRE_LOCKS_MAX`. With the real table, the
+    /// same result would be computed and kept once for each table.
+    empty_table: LockTable,
 }
 
 impl Clocks {
     pub(crate) fn new() -> Self {
-        Self { clocks: Pool::new(), activities: Pool::new(), results: HashMap::new() }
+        Self {
+            clocks: Pool::new(),
+            activities: Pool::new(),
+            results: HashMap::new(),
+            empty_table: LockTable::new(),
+        }
     }
 
     pub(crate) fn fresh(&mut self) -> Id<LeaseClock> {
@@ -80,7 +88,8 @@ impl Clocks {
                 clock.applied(now, meta(table.header().applied), &applied, &table);
             }
             Input::Due(now) => {
-                let due = clock.due(now).into_iter().map(|command| tables.commands.put(command));
+                let due =
+                    clock.due(now, &self.empty_table).into_iter().map(|command| tables.commands.put(command));
                 return Some(Output::Due(due.collect()));
             }
             Input::Committed(now, command) => clock.committed(now, tables.commands.get(command)),

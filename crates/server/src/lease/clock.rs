@@ -14,7 +14,7 @@ use std::time::Duration;
 use palisade_core::command::{Command, EndLockDelay, EndWait, ExpireSessions, ExpireUnnotified, Wait};
 use palisade_core::event::{ClusterEvent, Event, LockEvent, SessionEvent};
 use palisade_core::ids::{LockName, LogIndex, SessionId, Slot};
-use palisade_core::limits::{EXPIRE_BATCH_MAX, FIRST_LEASE_MAX};
+use palisade_core::limits::{EXPIRE_BATCH_MAX, EXPIRE_LOCKS_MAX, FIRST_LEASE_MAX};
 use palisade_core::reply::{Applied, EntryMeta};
 use palisade_core::table::LockTable;
 use palisade_host::Moment;
@@ -153,12 +153,16 @@ impl LeaseClock {
 
     /// Returns the commands that are due, at most [`COMMANDS_MAX`]. The sessions that they expire can't renew from now on. A
     /// command is returned again after `failed`, or if it has no result after [`RETRY_PENDING`].
-    pub(crate) fn due(&mut self, now: Moment) -> Vec<Command> {
+    ///
+    /// [`EXPIRE_LOCKS_MAX`] limits all these commands together, because a node applies consecutive entries without a break. The
+    /// remaining timers stay due for the next call.
+    pub(crate) fn due(&mut self, now: Moment, table: &LockTable) -> Vec<Command> {
         let Some(epoch) = self.epoch else { return Vec::new() };
         let mut commands: Vec<Command> = self.due_tick(now, epoch).into_iter().collect();
         let mut expired = Vec::new();
+        let mut expired_locks = 0;
         let retry_at = now + RETRY_PENDING;
-        while commands.len() < COMMANDS_MAX {
+        while commands.len() < COMMANDS_MAX && expired_locks < EXPIRE_LOCKS_MAX {
             let Some(key) = self.timers.take_due(now) else { break };
             let mut check_at = retry_at;
             match &key {
@@ -173,6 +177,9 @@ impl LeaseClock {
                             commands.push(Command::ExpireUnnotified(expire));
                         }
                         None => check_at = lease.next_check(now),
+                    }
+                    if lease.expiring.is_some() {
+                        expired_locks += count_locks(table, *id);
                     }
                     if expired.len() == EXPIRE_BATCH_MAX {
                         let sessions = std::mem::take(&mut expired);
@@ -231,4 +238,15 @@ impl LeaseClock {
     pub(crate) fn delay_left(&self, lock: &LockName, slot: Slot, now: Moment) -> Option<Duration> {
         self.timers.delays.get(&(lock.clone(), slot)).map(|timer| timer.deadline.since(now))
     }
+}
+
+/// Counts the slots that a session holds or waits for. A result above [`EXPIRE_LOCKS_MAX`] can be too low.
+fn count_locks(table: &LockTable, session: SessionId) -> usize {
+    let Some(session) = table.session(session) else { return 0 };
+    let acquisitions = session.acquisitions.iter_full().take(EXPIRE_LOCKS_MAX);
+    acquisitions
+        .map(|(_, full)| {
+            full.map_or(1, |full| full.parts.iter().map(|part| part.slots as usize).sum::<usize>())
+        })
+        .sum()
 }

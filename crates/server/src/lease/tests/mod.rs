@@ -139,8 +139,11 @@ impl Leader {
 
     /// Returns the commands that are due now, except for ticks, which are applied immediately.
     fn due(&mut self) -> Vec<Command> {
-        let (ticks, due): (Vec<_>, Vec<_>) =
-            self.clock.due(self.now).into_iter().partition(|command| matches!(command, Command::Tick(_)));
+        let (ticks, due): (Vec<_>, Vec<_>) = self
+            .clock
+            .due(self.now, &self.table)
+            .into_iter()
+            .partition(|command| matches!(command, Command::Tick(_)));
         for tick in &ticks {
             self.apply(tick.clone());
             self.clock.committed(self.now, tick);

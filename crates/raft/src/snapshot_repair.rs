@@ -86,6 +86,9 @@ impl WatchedSnapshots {
         index: u64,
         mut write: impl FnMut(&mut dyn io::Write) -> io::Result<()> + Send + 'static,
     ) -> io::Result<()> {
+        if test_setting("PALISADE_TEST_SNAPSHOTS_HANG") == Some(1) {
+            return std::future::pending().await;
+        }
         loop {
             let this = Arc::clone(self);
             // After a success, `write` and its copy of the table are freed on that thread as well.

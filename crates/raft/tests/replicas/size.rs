@@ -94,8 +94,10 @@ async fn a_leader_refuses_work_until_its_snapshot_is_saved() {
     for level in [LoadLevel::NoNewWork, LoadLevel::LeasesOnly] {
         write_until(replica, "the load level rises", || replica.load_level() == level).await;
     }
+    until("the leader reports its full log", || replica.snapshot_problem().is_some()).await;
     leader.snapshots.is_held.store(false, Ordering::Relaxed);
     until("the log accepts everything", || replica.load_level() == LoadLevel::Normal).await;
+    until("the problem ends", || replica.snapshot_problem().is_none()).await;
 }
 
 #[tokio::test]

@@ -30,6 +30,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(600);
 /// Time between two checks that the newest snapshot exists at all.
 const LOOK_INTERVAL: Duration = Duration::from_secs(3);
 
+/// The last words of a node's snapshot problem while its log stays at the size limit.
+pub const LOG_IS_FULL: &str = "has reached the size limit of its log, and is still waiting for a snapshot";
+
 pub(crate) fn check_interval() -> Duration {
     test_setting("PALISADE_TEST_CHECK_MS").map_or(CHECK_INTERVAL, Duration::from_millis)
 }
@@ -43,6 +46,7 @@ pub(crate) struct WatchedSnapshots {
     saved: AtomicU64,
     newest_bytes: AtomicU64,
     cannot_save: AtomicBool,
+    is_log_full: AtomicBool,
     is_unreadable: Notify,
     is_stopped: AtomicBool,
 }
@@ -55,6 +59,7 @@ impl WatchedSnapshots {
             saved: AtomicU64::new(0),
             newest_bytes: AtomicU64::new(0),
             cannot_save: AtomicBool::new(false),
+            is_log_full: AtomicBool::new(false),
             is_unreadable: Notify::new(),
             is_stopped: AtomicBool::new(false),
         })
@@ -72,7 +77,22 @@ impl WatchedSnapshots {
 
     /// Returns what is wrong. The text continues the sentence "this node …".
     pub(crate) fn problem(&self) -> Option<String> {
-        self.problem.lock().clone()
+        let failure = self.problem.lock().clone();
+        if !self.is_log_full.load(Ordering::Relaxed) {
+            return failure;
+        }
+        Some(failure.map_or_else(|| LOG_IS_FULL.to_owned(), |failure| format!("{failure}; it {LOG_IS_FULL}")))
+    }
+
+    /// Records whether the log has waited at its size limit for too long, and logs each change.
+    pub(crate) fn set_log_full(&self, is_log_full: bool) {
+        match (self.is_log_full.swap(is_log_full, Ordering::Relaxed), is_log_full) {
+            (false, true) => tracing::error!(
+                "this node {LOG_IS_FULL}; until then, it refuses new work as a leader and falls behind as a follower; check its disk"
+            ),
+            (true, false) => tracing::info!("the log no longer waits for a snapshot"),
+            (false, false) | (true, true) => {}
+        }
     }
 
     /// Ends the attempts of `save_patiently`, because the replica stops.

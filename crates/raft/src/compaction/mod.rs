@@ -48,7 +48,7 @@ struct Ends {
 impl Compaction {
     /// Runs forever.
     pub(crate) async fn run(self: Arc<Self>) {
-        tokio::join!(self.limit_size(), self.scrub(), self.repair());
+        tokio::join!(self.limit_size(), self.report_full_log(), self.scrub(), self.repair());
     }
 
     fn ends(&self) -> Ends {

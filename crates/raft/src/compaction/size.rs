@@ -9,6 +9,8 @@
 //! | Half a unit before the snapshot | It purges the older entries. |
 //! | 3 units in total | The snapshot is too slow. A leader refuses new work, and a follower takes entries more slowly. |
 //! | 4 units in total | A leader only accepts what keeps leases alive, and a follower waits. |
+//!
+//! Heavy load can bring a log to 3 units until the next purge. Only a log that stays there without a purge is reported as *full*.
 
 use std::time::Duration;
 
@@ -21,6 +23,25 @@ use crate::replica::LoadLevel;
 const SLACK_BYTES: u64 = 128 << 20;
 /// A follower in its last unit takes entries at a rate that would use up the remaining room in this many ticks.
 const TICKS_TO_FILL: u64 = 100;
+/// A log is full once it has been in its last unit for this long without a purge.
+const FULL_AFTER: Duration = Duration::from_secs(3);
+
+/// Measures how long the log has waited for a purge. It counts ticks, so a pause of the process isn't a wait.
+#[derive(Default)]
+struct PurgeWait {
+    /// `Ends::purged` at the last tick, or `None` if the log wasn't in its last unit.
+    purged: Option<u64>,
+    time: Duration,
+}
+
+impl PurgeWait {
+    /// Returns whether the log is full.
+    fn tick(&mut self, purged: Option<u64>) -> bool {
+        let waits = purged.is_some() && purged == self.purged;
+        *self = Self { purged, time: if waits { self.time + TICK } else { Duration::ZERO } };
+        self.time >= FULL_AFTER
+    }
+}
 
 impl Compaction {
     pub(super) async fn limit_size(&self) {
@@ -33,6 +54,16 @@ impl Compaction {
                 self.purge_before(self.first_to_keep()).await;
             }
             sleep(TICK).await;
+        }
+    }
+
+    /// Runs apart from `limit_size`, which waits for the snapshot.
+    pub(super) async fn report_full_log(&self) {
+        let mut wait = PurgeWait::default();
+        loop {
+            sleep(TICK).await;
+            let purged = self.room().map(|_| self.ends().purged);
+            self.shared.snapshots.set_log_full(wait.tick(purged));
         }
     }
 
@@ -96,4 +127,23 @@ impl Compaction {
 
 fn share_of_tick(bytes: u64, per_tick: u64) -> Duration {
     TICK.mul_f64(bytes as f64 / per_tick as f64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns whether the log is full at any tick of a minute. `purged_at` returns the argument for a tick.
+    fn is_ever_full(purged_at: fn(u64) -> Option<u64>) -> bool {
+        let mut wait = PurgeWait::default();
+        (0..600).any(|tick| wait.tick(purged_at(tick)))
+    }
+
+    #[test]
+    fn a_log_is_full_only_if_it_stays_at_its_limit_unpurged() {
+        assert!(is_ever_full(|_| Some(7)), "the snapshot hangs");
+        assert!(!is_ever_full(|_| None), "the log is small");
+        assert!(!is_ever_full(|tick| (tick % 30 < 20).then_some(7)), "the log touches its limit");
+        assert!(!is_ever_full(|tick| Some(tick / 20)), "the load refills the log after each purge");
+    }
 }

@@ -285,7 +285,7 @@ async fn a_restarted_node_recovers_its_table_from_disk() {
     for secret in 0..250 {
         replica.propose(open_session(secret)).await.expect("the node leads");
     }
-    until("a snapshot exists", || replica.status().snapshot >= LogIndex(100)).await;
+    until("a snapshot exists", || replica.status().snapshot >= RaftIndex(100)).await;
     let (table, status, flush) = (replica.view(), replica.status(), replica.flush_times());
     assert!(flush.count > 250 && flush.p50_micros > 0);
     replica.shutdown().await;

@@ -34,8 +34,8 @@ use tower::util::MapRequestLayer;
 
 use palisade_raft::{
     ConfirmError, Engine, EngineKind, FileSnapshots, Identity, Introduction, MemoryEngine, MemorySnapshots,
-    Observer, Outcome, PeerNode, Proposal, ProposeError, Replica, ReplicaConfig, ReplicaFailure, Sink,
-    SnapshotStore, StartError, save_identity,
+    Observer, Outcome, PeerNode, Proposal, ProposeError, RaftIndex, Replica, ReplicaConfig, ReplicaFailure,
+    Sink, SnapshotStore, StartError, save_identity,
 };
 
 /// A condition must hold within this time, even on a busy machine.

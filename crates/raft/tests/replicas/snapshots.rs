@@ -90,7 +90,7 @@ async fn a_snapshot_is_installed_before_later_messages() {
     let leader = FakeLeader { replica: replica.clone() };
     send_snapshot_and_entries(&leader).await;
     assert!(leader.snapshot(2, SECOND_SNAPSHOT).await, "the second snapshot was not installed");
-    assert_eq!(replica.status().applied, LogIndex(SECOND_SNAPSHOT));
+    assert_eq!(replica.status().applied, RaftIndex(SECOND_SNAPSHOT));
     assert_eq!(*replica.failed().borrow(), None);
 }
 
@@ -107,7 +107,7 @@ async fn a_node_starts_with_a_snapshot_that_contradicts_its_log() {
     let log = log.crash();
     assert_eq!(log.load().expect("the log is readable").log, Some((FIRST_SNAPSHOT + 1, LAST_ENTRY)));
     let status = start(&log, &snapshots).await.status();
-    assert_eq!((status.applied, status.last_log), (LogIndex(LAST_ENTRY - 5), LogIndex(LAST_ENTRY - 5)));
+    assert_eq!((status.applied, status.last_log), (RaftIndex(LAST_ENTRY - 5), RaftIndex(LAST_ENTRY - 5)));
 }
 
 /// Starts an operation of an engine, and waits until it is durable.
@@ -134,7 +134,11 @@ async fn a_snapshot_replaces_a_shorter_log_with_a_higher_term() {
         drop(engine);
 
         let replica = start_on(open(), &snapshots).await;
-        assert_eq!(replica.status().last_log.0, FIRST_SNAPSHOT, "{kind}: the next entry would leave a hole");
+        assert_eq!(
+            replica.status().last_log,
+            RaftIndex(FIRST_SNAPSHOT),
+            "{kind}: the next entry would leave a hole"
+        );
         replica.shutdown().await;
         drop(replica);
         let stored = open().load().expect("the log is readable");

@@ -61,6 +61,7 @@ pub use replica::{
 };
 pub use runtime::seed_randomness;
 pub use seed::Seed;
+pub use snapshot_repair::LOG_IS_FULL;
 pub use snapshot_store::{FileSnapshots, MemorySnapshots, SnapshotStore};
 pub use state_hash::StateHash;
 pub use version::{TooOld, newest_version, program_version};

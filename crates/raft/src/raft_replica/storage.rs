@@ -70,7 +70,8 @@ impl Replica {
         self.inner.engine.flushes().waits_for_room()
     }
 
-    /// Returns why this node has no good newest snapshot, if that is so. The text continues the sentence "this node …".
+    /// Returns why this node has no good newest snapshot, if that is so. The text continues the sentence "this node …", and ends
+    /// with [`LOG_IS_FULL`](crate::LOG_IS_FULL) while the log stays at its size limit.
     pub fn snapshot_problem(&self) -> Option<String> {
         self.inner.shared.snapshots.problem()
     }

@@ -226,6 +226,15 @@ fn voter_whose_log_will_run_out_of_room_degrades_the_cluster() {
 }
 
 #[test]
+fn a_full_log_degrades_even_a_single_voter() {
+    for voters in [1, 3] {
+        let mut survey = cluster(voters, 0);
+        survey.members[voters - 1].report.snapshot_problem = palisade_raft::LOG_IS_FULL.to_owned();
+        expect(&survey, State::Degraded, &[&format!("snapshot_failed n{voters}")]);
+    }
+}
+
+#[test]
 fn a_large_table_needs_more_than_the_usual_free_space() {
     let mut survey = cluster(3, 0);
     survey.members[1].report.disk_free_bytes = Some(2 << 30);

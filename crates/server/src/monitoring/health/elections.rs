@@ -1,6 +1,7 @@
 //! Finds what could keep the voters from continuing under a new leader, or from electing one.
 
 use palisade_proto::v1::Problem;
+use palisade_raft::LOG_IS_FULL;
 
 use super::machines::{disk_space, log_damaged, snapshot_failed};
 use super::{Code, Member, Survey};
@@ -33,13 +34,16 @@ impl Survey {
     /// The files of the log are created in advance, so a voter with a full disk stays ready until they are used up. It can use a
     /// file again only after a snapshot.
     fn runs_out_of_room(&self, voter: &Member) -> Option<Problem> {
+        // A single voter has no failover to lose, but it grants nothing with a full log.
+        if self.voters <= 1 {
+            return snapshot_failed(voter).filter(|_| voter.report.snapshot_problem.ends_with(LOG_IS_FULL));
+        }
         let needed = voter.report.disk_free_bytes_min();
         let is_full = voter.report.disk_free_bytes.is_some_and(|free| free < needed);
-        let problem = disk_space(voter)
+        let mut problem = disk_space(voter)
             .filter(|_| is_full)
             .or_else(|| snapshot_failed(voter))
-            .or_else(|| log_damaged(voter));
-        let mut problem = problem.filter(|_| self.voters > 1)?;
+            .or_else(|| log_damaged(voter))?;
         problem.text.push_str(" If a voter fails, the cluster may stop.");
         Some(problem)
     }

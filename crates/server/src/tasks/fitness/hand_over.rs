@@ -2,6 +2,7 @@
 //!
 //! - A leader that can't store or send its entries hands over once in a term, to voters that can be elected without it.
 //! - A leader that is too far from a majority hands over once in a term, to voters that are near one.
+//! - A leader whose log is full hands over once in a term, if a majority of the voters still has room.
 //! - A leader that is often paused hands over to voters that respond *evenly*, that is, with nearly constant latency. Nodes that are
 //!   equally slow respond unevenly, so they don't pass the leadership back and forth. Also, each node does this at most once within
 //!   [`PAUSED_INTERVAL_MIN`].
@@ -28,6 +29,8 @@ pub(super) enum Unfit {
     Stuck { term: Term, waits_for_disk: bool },
     /// Its round trip to a majority is too long for the election timeouts.
     Distant { term: Term },
+    /// Its log stays at the size limit, so it refuses new work.
+    LogFull { term: Term },
     /// It has lost this share of its time, because it was suspended or got no CPU time.
     OftenPaused { lost_percent: u128 },
 }
@@ -42,14 +45,18 @@ struct Record {
 impl Record {
     fn allows(&self, reason: Unfit, now: Moment) -> bool {
         match reason {
-            Unfit::Stuck { term, .. } | Unfit::Distant { term } => self.stuck_in != Some(term),
+            Unfit::Stuck { term, .. } | Unfit::Distant { term } | Unfit::LogFull { term } => {
+                self.stuck_in != Some(term)
+            }
             Unfit::OftenPaused { .. } => self.paused_at.is_none_or(|at| now.since(at) >= PAUSED_INTERVAL_MIN),
         }
     }
 
     fn add(&mut self, reason: Unfit, now: Moment) {
         match reason {
-            Unfit::Stuck { term, .. } | Unfit::Distant { term } => self.stuck_in = Some(term),
+            Unfit::Stuck { term, .. } | Unfit::Distant { term } | Unfit::LogFull { term } => {
+                self.stuck_in = Some(term)
+            }
             Unfit::OftenPaused { .. } => self.paused_at = Some(now),
         }
     }
@@ -68,6 +75,7 @@ impl Handovers {
         let successors = match reason {
             Unfit::Stuck { .. } => successors::electable(state).await,
             Unfit::Distant { .. } => successors::near_a_majority(state).await,
+            Unfit::LogFull { .. } => successors::with_room(state).await,
             Unfit::OftenPaused { .. } => successors::responsive(state).await,
         };
         if successors.is_empty() {
@@ -94,6 +102,7 @@ fn log_transfer(reason: Unfit) {
             "this leader can't store or send its entries; transferring the leadership"
         ),
         Unfit::Distant { .. } => tracing::warn!("this leader has slow links; transferring the leadership"),
+        Unfit::LogFull { .. } => tracing::warn!("this leader's log is full; transferring the leadership"),
         Unfit::OftenPaused { lost_percent } => {
             tracing::warn!(lost_percent, "this leader is often paused; transferring the leadership")
         }

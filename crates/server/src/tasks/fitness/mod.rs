@@ -1,8 +1,10 @@
 //! Notices that this node is unfit to lead, and gives the leadership to another node (docs/internals/spec.md, section 3).
 //!
-//! `stall`, `pauses` and `distance` only measure. They name a reason, and `hand_over` decides whether the leadership moves, and to which node.
+//! `stall`, `pauses`, `distance` and `full_log` only measure. They name a reason, and `hand_over` decides whether the leadership
+//! moves, and to which node.
 
 mod distance;
+mod full_log;
 mod hand_over;
 mod pauses;
 mod stall;
@@ -19,6 +21,7 @@ pub(crate) async fn run(coordinator: Arc<Coordinator>) {
     tokio::join!(
         stall::run(&coordinator, &handovers),
         pauses::run(&coordinator.state, &handovers),
-        distance::run(&coordinator.state, &handovers)
+        distance::run(&coordinator.state, &handovers),
+        full_log::run(&coordinator.state, &handovers)
     );
 }

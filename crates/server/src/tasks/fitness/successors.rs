@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use palisade_core::ids::NodeId;
+use palisade_raft::LOG_IS_FULL;
 
 use crate::node_state::NodeState;
 use crate::status;
@@ -51,6 +52,20 @@ pub(super) async fn near_a_majority(state: &NodeState) -> Vec<NodeId> {
         ((1 + near.len()) * 2 > voters.len()).then_some(*id)
     });
     join_all(checks).await.into_iter().flatten().collect()
+}
+
+/// Returns the other voters that are ready and whose logs aren't full, if they are a majority. Otherwise a new leader would need a
+/// follower with a full log for its commits, and could do even less than this one.
+pub(super) async fn with_room(state: &NodeState) -> Vec<NodeId> {
+    let voters = state.replica.membership().voters;
+    let others = voters.iter().filter(|id| **id != state.node);
+    let checks = others.map(async |id| {
+        let report = status::report_of(state, *id).await;
+        let is_ready = report.node.as_ref().is_some_and(|node| node.ready);
+        (is_ready && !report.snapshot_problem.ends_with(LOG_IS_FULL)).then_some(*id)
+    });
+    let found: Vec<NodeId> = join_all(checks).await.into_iter().flatten().collect();
+    if found.len() * 2 > voters.len() { found } else { Vec::new() }
 }
 
 /// Sends status requests to the other voters, and returns the voters that respond evenly.

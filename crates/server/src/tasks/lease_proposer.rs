@@ -59,7 +59,7 @@ async fn propose_due(coordinator: &Arc<Coordinator>) {
         return;
     }
     let now = coordinator.state.host.clock.now();
-    let due = coordinator.leader.clock.lock().due(now);
+    let due = coordinator.state.replica.read(|table| coordinator.leader.clock.lock().due(now, table));
     if due.is_empty() {
         return;
     }

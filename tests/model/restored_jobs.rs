@@ -160,7 +160,7 @@ impl Cluster {
     fn restore(&mut self, mut lines: &[String]) -> Vec<RestoreResult> {
         let mut results = Vec::new();
         while !lines.is_empty() {
-            let request = v1::RestoreRequest { lines: backup::first_batch(lines).to_vec() };
+            let request = v1::RestoreRequest { lines: backup::first_batch(lines).to_vec(), finishes: false };
             let command = backup::restore(Principal::root(), &request, WallTime(self.now)).unwrap();
             let Reply::Restored(batch) = self.apply(command) else { panic!("no results") };
             lines = &lines[batch.len()..];
@@ -200,6 +200,19 @@ fn a_job_with_the_most_keys_fits_into_one_page_and_into_log_entries() {
     assert_eq!(restored.backup(), original.backup());
     for first in [0, 1_999, 9_999] {
         assert_eq!(restored.take(&Step::Backfill { key: "2027-#", first, count: 2 }), [false; 2]);
+    }
+}
+
+#[test]
+fn a_job_that_ran_before_the_restore_repeats_no_key() {
+    let backfill = |first, count| Step::Backfill { key: "2027-#", first, count };
+    let mut original = Cluster::new(1, START);
+    original.take(&backfill(0, 2_100));
+    let mut restored = Cluster::new(2, START + HOUR);
+    restored.take(&backfill(2_100, 40));
+    restored.restore(&original.backup());
+    for first in [0, 1_980, 2_060, 2_100] {
+        assert_eq!(restored.take(&backfill(first, 40)), [false; 40]);
     }
 }
 

@@ -139,6 +139,40 @@ impl Jobs {
         !missing.is_empty()
     }
 
+    /// Returns the keys of a backup's record that the job has neither in its own `record` nor among its older keys.
+    pub(crate) fn unknown_keys(
+        &self,
+        lock: &LockName,
+        record: &[String],
+        mut keys: Vec<String>,
+    ) -> Vec<String> {
+        let mut known = self.known_hashes(lock, record);
+        keys.retain(|key| known.insert(hash(key)));
+        keys
+    }
+
+    /// Adds the older keys of a backup to a job that has newer ones, and returns whether it has gained any. At a limit, the keys
+    /// that left the record first are dropped, so that an old backup can't push out the job's latest keys.
+    pub(crate) fn merge_keys(&mut self, lock: &LockName, record: &[String], keys: &[OlderKey]) -> bool {
+        let mut known = self.known_hashes(lock, record);
+        let mut merged: Vec<OlderKey> =
+            keys.iter().copied().filter(|older| known.insert(older.hash)).collect();
+        if merged.is_empty() {
+            return false;
+        }
+        let before = self.entry(lock).older_keys.clone();
+        merged.extend(&before);
+        merged.sort_by_key(|older| older.left_at);
+        self.forget_keys(lock);
+        merged.into_iter().for_each(|older| self.keep(lock, older));
+        self.entry(lock).older_keys != before
+    }
+
+    fn known_hashes(&self, lock: &LockName, record: &[String]) -> BTreeSet<u64> {
+        let older = self.get(lock).into_iter().flat_map(|job| &job.older_keys).map(|older| older.hash);
+        older.chain(record.iter().map(|key| hash(key))).collect()
+    }
+
     /// Returns whether the job has an older key such as `192701` for the key `202701`. That shows times of day among the keys from
     /// before cluster version 7, of which only the hashes are known.
     pub(crate) fn has_key_at_other_hour(&self, lock: &LockName, key: &str, now: WallTime) -> bool {
@@ -209,6 +243,17 @@ mod tests {
         for key in ["2027-01", "2027-W05", "20270131", "1999-12-31", "31.01.2027", "1798761600"] {
             assert!(is_kept(key, u64::MAX), "{key}");
         }
+    }
+
+    #[test]
+    fn merged_keys_push_out_no_newer_ones() {
+        let (mut jobs, lock) = (Jobs::default(), LockName::new("job").unwrap());
+        (1..KEYS_PER_JOB_MAX).for_each(|key| jobs.keep_key(&lock, &key.to_string(), WallTime(9)));
+        let saved = ["oldest", "older"].map(|key| OlderKey { hash: hash(key), left_at: WallTime(1) });
+        assert_eq!([(); 2].map(|()| jobs.merge_keys(&lock, &[], &saved)), [true, false]);
+        let kept =
+            ["oldest", "older", "1"].map(|key| jobs.take_key(&lock, key, KeyClock::OfEntry(WallTime(9))));
+        assert_eq!(kept, [false, true, true]);
     }
 
     #[test]

@@ -14,7 +14,7 @@ use crate::payload::{Checkpoint, Payload};
 use crate::runs::{Label, Outcome, Run, parse_record};
 
 /// The clients keep this number of keys in a record.
-const RECORD_KEYS_MAX: usize = 32;
+pub(super) const RECORD_KEYS_MAX: usize = 32;
 /// A client drops no key from a shorter record.
 const FULL_RECORD_MIN: usize = 16;
 /// A job that could not create its record is listed for this time, because there is no record to delete.
@@ -90,7 +90,7 @@ impl LockTable {
         }
     }
 
-    fn first_checkpoint(&self, lock: &LockName) -> Option<&Checkpoint> {
+    pub(super) fn first_checkpoint(&self, lock: &LockName) -> Option<&Checkpoint> {
         self.slot_memories.get(lock, Slot(0))?.checkpoint.as_ref()
     }
 

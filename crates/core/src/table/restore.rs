@@ -1,8 +1,8 @@
 //! Restores the items of a backup: settings, lock-delay rules, checkpoints and principals (docs/operate/backup.md).
 //!
 //! Each item has a *change number*: the token base plus the index of the log entry that last changed it (`backup.rs`).
-//! An item is restored only if it is newer than what the table has. Each item gets its own result, so a refused item
-//! doesn't stop the others.
+//! An item is restored only if it is newer than what the table has, except that a newer job gains the backup's keys
+//! (`job_backup.rs`). Each item gets its own result, so a refused item doesn't stop the others.
 //!
 //! A backup is a text file that an admin can edit. So each item is checked against the same limits as the command that
 //! normally sets it.
@@ -44,7 +44,7 @@ impl LockTable {
             return Ok(RestoreResult::Unchanged);
         }
         if stored > changed {
-            return Ok(RestoreResult::NewerKept);
+            return self.merge_into_job(item, ctx.at.wall);
         }
         // The table remembers only the last `REMOVALS_MAX` removals of principals and rules. If it has forgotten a
         // removal since the bootstrap, an unknown item may be the one that an admin removed. Restoring that item would

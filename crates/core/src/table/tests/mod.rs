@@ -30,6 +30,7 @@ mod record_reports;
 mod release;
 mod report_progress;
 mod restore;
+mod restore_jobs;
 mod retire_key;
 mod runs;
 mod semaphores;

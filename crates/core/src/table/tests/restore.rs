@@ -23,7 +23,7 @@ use crate::token::{Token, TokenBase};
 const REVOKE: AccessChange = AccessChange::Revoke { end_sessions: false };
 
 /// Creates a cluster with the token base `number * 1000`. A higher number stands for a later bootstrap.
-fn incarnation(number: u64) -> TestTable {
+pub(super) fn incarnation(number: u64) -> TestTable {
     TestTable::bootstrapped_at(0, TokenBase::new(number * 1_000).unwrap(), Limits::default())
 }
 
@@ -56,7 +56,7 @@ impl TestTable {
         self.table.backup_items(None, 100).into_iter().filter(|item| item.changed > 0).collect()
     }
 
-    fn restore(&mut self, items: &[BackupItem]) -> Vec<RestoreResult> {
+    pub(super) fn restore(&mut self, items: &[BackupItem]) -> Vec<RestoreResult> {
         match self.apply(Command::Restore(Restore { items: items.to_vec(), by: Principal::root() })) {
             Reply::Restored(results) => results,
             other => panic!("{other:?}"),
@@ -65,7 +65,7 @@ impl TestTable {
 
     /// Saves a checkpoint in a new session, closes the session, and returns the token of the hold. An empty text
     /// deletes the checkpoint.
-    fn save(&mut self, name: &str, text: &str) -> Token {
+    pub(super) fn save(&mut self, name: &str, text: &str) -> Token {
         let session = self.open("a");
         let token = self.hold(session, 1, name);
         save_checkpoint(self, session, name, token, text);

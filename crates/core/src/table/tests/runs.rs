@@ -87,7 +87,7 @@ pub(super) fn once(test: &mut TestTable, key: &str) -> bool {
     once_with(test, key, &JobOptions::default())
 }
 
-fn once_with(test: &mut TestTable, key: &str, options: &JobOptions) -> bool {
+pub(super) fn once_with(test: &mut TestTable, key: &str, options: &JobOptions) -> bool {
     let session = start(test, &Label { key, detail: "" }.append_to(&options.append_to("")), "");
     let checkpoint =
         test.table.slot_memory(&lock("job"), Slot(0)).and_then(|memory| memory.checkpoint.as_ref());

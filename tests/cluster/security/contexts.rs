@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use palisade_client::Context;
-use palisade_testkit::live::{Live, Turn, palisade, soon};
+use palisade_testkit::live::{Live, Turn, eventually, palisade, soon};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -286,4 +286,50 @@ async fn children_get_the_context_path_but_not_the_access_token() {
         assert!(!user.run(line).contains(&live.root_token()), "{line}");
     }
     exits_with(0, user.command("lock a --").args([env!("CARGO_BIN_EXE_palisade"), "who", "a"]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_contexts_list_the_members_after_a_replacement() {
+    let mut live = Live::start(3).await;
+    let before = live.root_context();
+    live.join_node().await;
+    eventually("n1 is removed", async || {
+        live.palisade().args(["admin", "remove-node", "n1"]).output().unwrap().status.success().then_some(())
+    })
+    .await;
+    eventually("n1 ends", async || live.cluster.ended(0)).await;
+    live.wait_for_members(&[1, 2, 3], &[]).await;
+    let print = |context: &Context, line: &str| {
+        let output = live.palisade_as(&live.save(context)).args(line.split(' ')).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        serde_json::from_slice::<serde_json::Value>(&output.stdout).unwrap()
+    };
+    let members = [1, 2, 3].map(|node| live.address(node));
+    for line in ["access add worker", "access renew worker"] {
+        assert_eq!(print(&before, line)["endpoints"], serde_json::json!(members));
+    }
+    let server = &print(&before, "context kubeconfig")["clusters"][0]["cluster"]["server"];
+    assert_eq!(*server, format!("https://{}", members[0]));
+
+    let balancer = forward_to(members[0].to_owned()).await;
+    for (endpoints, count) in
+        [(vec![balancer.clone()], 1), (vec![balancer.clone(), members[1].to_owned()], 4)]
+    {
+        let issued = print(&Context { endpoints, ..before.clone() }, "access renew worker");
+        let listed = issued["endpoints"].as_array().unwrap();
+        assert!(listed[0] == balancer && listed.len() == count, "{listed:?}");
+    }
+}
+
+/// Starts a stand-in for a load balancer or a published port, and returns its address.
+async fn forward_to(node: String) -> String {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = listener.accept().await {
+            let mut server = tokio::net::TcpStream::connect(&node).await.unwrap();
+            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut server).await });
+        }
+    });
+    address
 }

@@ -17,6 +17,7 @@ use self::args::{AccessCommand, RightsArgs, TypedRight};
 use self::destination::Destination;
 use crate::args::Globals;
 use crate::cluster::endpoints::connect;
+use crate::commands::context::endpoints;
 use crate::exit::Exit;
 use crate::exit::failure::Failure;
 use crate::output::{Output, span};
@@ -98,7 +99,7 @@ impl Access<'_> {
         to: Destination,
     ) -> Result<Exit, Failure> {
         warn_of_lists(rights);
-        let endpoints = self.globals.context()?.known_endpoints();
+        let endpoints = endpoints::current(self.globals, &self.client).await?;
         let issued = self.client.add_principal(principal, rights, kind).await?;
         let rights: Vec<_> = rights.iter().map(Right::to_string).collect();
         self.deliver_context(to, endpoints, issued, &show::sentence(principal, &rights))
@@ -111,7 +112,7 @@ impl Access<'_> {
         overlap: Duration,
         to: Destination,
     ) -> Result<Exit, Failure> {
-        let endpoints = self.globals.context()?.known_endpoints();
+        let endpoints = endpoints::current(self.globals, &self.client).await?;
         let message = match overlap.is_zero() || self.find(principal).await?.revoked {
             true => format!("renewed {principal}; all earlier access tokens are invalid"),
             false => {

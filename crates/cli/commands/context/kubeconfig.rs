@@ -3,18 +3,21 @@
 use std::io::{self, Write};
 use std::path::{PathBuf, absolute};
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, anyhow, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use palisade_host::input;
 use serde_json::{Value, json};
 
+use super::endpoints;
 use crate::args::Globals;
+use crate::cluster::client;
+use crate::exit::failure::Failure;
 
 #[derive(Debug, Args)]
 pub(super) struct KubeconfigArgs {
-    /// Address of a load balancer in front of the nodes [default: the first endpoint]
+    /// Address of a load balancer in front of the nodes [default: the first endpoint that leads to a member]
     #[arg(long, value_name = "HOST:PORT")]
     server: Option<String>,
     /// Kubernetes namespace for the Leases
@@ -23,12 +26,14 @@ pub(super) struct KubeconfigArgs {
 }
 
 /// Prints JSON, which is valid YAML and needs no rules for quoting.
-pub(super) fn print(globals: &Globals, arguments: &KubeconfigArgs) -> anyhow::Result<()> {
+pub(super) async fn print(globals: &Globals, arguments: &KubeconfigArgs) -> anyhow::Result<()> {
     let context = globals.context()?.context;
-    let servers = arguments.server.clone().map(|server| input::addresses(&[server], true));
-    ensure!(servers.as_ref().is_none_or(|servers| servers.len() == 1), "--server needs one address");
-    let server =
-        servers.as_ref().unwrap_or(&context.endpoints).first().context("the context has no endpoints")?;
+    let servers = match arguments.server.clone() {
+        Some(server) => input::addresses(&[server], true),
+        None => current_endpoints(globals).await.map_err(|failure| anyhow!("{failure}"))?,
+    };
+    ensure!(arguments.server.is_none() || servers.len() == 1, "--server needs one address");
+    let server = servers.first().context("the context has no endpoints")?;
     let is_valid = server.parse::<http::uri::Authority>().is_ok_and(|address| address.port().is_some());
     ensure!(is_valid, "the server must be HOST:PORT, but is {server:?}");
     if arguments.server.is_none() && context.endpoints.len() > 1 && !globals.quiet {
@@ -61,6 +66,15 @@ pub(super) fn print(globals: &Globals, arguments: &KubeconfigArgs) -> anyhow::Re
         "contexts": [{ "name": "palisade", "context": selected }],
     });
     Ok(writeln!(io::stdout(), "{config:#}")?)
+}
+
+/// Contacts the cluster only if there is a choice.
+async fn current_endpoints(globals: &Globals) -> Result<Vec<String>, Failure> {
+    let known = globals.context()?.known_endpoints();
+    if known.len() < 2 {
+        return Ok(known);
+    }
+    endpoints::current(globals, &client(globals)?).await
 }
 
 fn without_nulls(mut object: Value) -> Value {

@@ -1,5 +1,6 @@
 //! `palisade context`: creates, selects and shows contexts. It needs no running cluster.
 
+pub(super) mod endpoints;
 mod kubeconfig;
 pub(super) mod show;
 pub(super) mod store;
@@ -86,7 +87,7 @@ struct NewArgs {
     readable: bool,
 }
 
-pub(crate) fn run(globals: &Globals, arguments: &ContextArgs) -> Result<Exit, Failure> {
+pub(crate) async fn run(globals: &Globals, arguments: &ContextArgs) -> Result<Exit, Failure> {
     let result = match &arguments.command {
         None | Some(ContextCommand::List) => show::list(globals),
         Some(ContextCommand::New(arguments)) => create(globals, arguments),
@@ -96,7 +97,7 @@ pub(crate) fn run(globals: &Globals, arguments: &ContextArgs) -> Result<Exit, Fa
         Some(ContextCommand::Authority) => show::authority(globals),
         Some(ContextCommand::Token) => show::token(globals),
         Some(ContextCommand::Curl) => show::curl(globals),
-        Some(ContextCommand::Kubeconfig(arguments)) => kubeconfig::print(globals, arguments),
+        Some(ContextCommand::Kubeconfig(arguments)) => kubeconfig::print(globals, arguments).await,
     };
     result.map(|()| Exit::OK).map_err(|error| Failure::new(Exit::USAGE, error))
 }

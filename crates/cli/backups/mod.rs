@@ -2,5 +2,6 @@
 
 pub(crate) mod file;
 pub(crate) mod merge;
+pub(crate) mod outcome;
 mod parser;
 pub(crate) mod queries;

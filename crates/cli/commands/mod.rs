@@ -19,6 +19,7 @@ pub(crate) mod explain;
 pub(crate) mod fence;
 pub(crate) mod history;
 pub(crate) mod incidents;
+pub(crate) mod init;
 pub(crate) mod jobs;
 pub(crate) mod key;
 pub(crate) mod lock;

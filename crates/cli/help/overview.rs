@@ -8,7 +8,7 @@ use super::{WIDTH, heading};
 /// All visible commands, in the order of the help.
 const GROUPS: [(&str, &[&str]); 7] = [
     ("Use locks", &["lock", "check", "elect", "context"]),
-    ("Run a cluster", &["dev", "key", "serve", "doctor", "bench"]),
+    ("Run a cluster", &["dev", "key", "serve", "init", "doctor", "bench"]),
     ("Inspect locks", &["status", "locks", "who", "why", "watch", "history", "incidents", "sessions", "top"]),
     ("Administer a cluster", &["access", "admin", "backup", "restore", "config"]),
     ("Test your fencing", &["demo", "conform", "drill"]),

@@ -21,6 +21,7 @@ use crate::commands::explain::ExplainArgs;
 use crate::commands::fence::FenceArgs;
 use crate::commands::history::HistoryArgs;
 use crate::commands::incidents::IncidentsArgs;
+use crate::commands::init::InitArgs;
 use crate::commands::jobs::JobsArgs;
 use crate::commands::key::KeyCommand;
 use crate::commands::lock::LockArgs;
@@ -59,6 +60,8 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     /// Run a cluster node
     Serve(ServeArgs),
+    /// Create a cluster on new nodes, empty or from backups
+    Init(InitArgs),
     /// Create or rotate the cluster key
     #[command(subcommand)]
     Key(KeyCommand),

@@ -29,6 +29,7 @@ async fn dispatch(cli: &Cli) -> Result<Exit, Failure> {
     }
     match &cli.command {
         Command::Serve(arguments) => commands::serve::run(arguments).await,
+        Command::Init(arguments) => commands::init::run(&cli.globals, arguments).await,
         Command::Key(command) => commands::key::run(&cli.globals, command).await,
         Command::Dev(arguments) => commands::dev::run(arguments).await,
         Command::Lock(arguments) => commands::lock::run(&cli.globals, arguments).await,
@@ -53,7 +54,7 @@ async fn dispatch(cli: &Cli) -> Result<Exit, Failure> {
         Command::Sessions(arguments) => commands::sessions::run(&cli.globals, arguments).await,
         Command::Top(arguments) => commands::top::run(&cli.globals, arguments).await,
         Command::Config(command) => commands::config::run(&cli.globals, command, Cli::command()),
-        Command::Context(arguments) => commands::context::run(&cli.globals, arguments),
+        Command::Context(arguments) => commands::context::run(&cli.globals, arguments).await,
         Command::Man(arguments) => commands::man::run(arguments, help::for_man_pages(Cli::command())),
         Command::Completions(arguments) => commands::completions::run(arguments, Cli::command()),
         Command::Backup(arguments) => commands::backup::run(&cli.globals, arguments).await,

@@ -1,4 +1,4 @@
-//! Tests `palisade backup` and `palisade restore` on running clusters. `lost_quorum.rs` uses the helpers of this file too.
+//! Tests `palisade backup`, `palisade restore` and `palisade init --restore`. `lost_quorum.rs` uses the helpers of this file too.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -49,23 +49,11 @@ pub(super) fn items(live: &Live, file: &str) -> Vec<String> {
     read(live, file).lines().filter(|line| line.contains("\"changed\":")).map(str::to_owned).collect()
 }
 
-/// A cluster bootstraps with version 1 if a member responds too slowly. With this flag, it doesn't keep that version for an hour.
-pub(super) const UPGRADE_AT_ONCE: &str = "--upgrade-after=0s";
-
-/// Returns the output of `palisade admin settings`, once the cluster has the newest version. Several nodes need `UPGRADE_AT_ONCE`.
-pub(super) async fn read_settings(live: &Live) -> Value {
-    eventually("the cluster has raised its version", async || {
-        let output = run(live, "admin settings").await;
-        (output["settings"]["cluster_version"] == output["newest_version"]).then_some(output)
-    })
-    .await
-}
-
 /// Changes a setting and adds a lock-delay rule. Returns all settings and rules, as `palisade admin settings` prints them.
 pub(super) async fn configure(live: &Live) -> Value {
     run(live, "admin settings waiters_per_lock_max=77").await;
     run(live, "admin delay-rule orders/ --min 1s --fenced-by db").await;
-    read_settings(live).await
+    run(live, "admin settings").await
 }
 
 /// Saves a checkpoint for the locks `orders/0`, `orders/1` and so on.
@@ -98,13 +86,18 @@ pub(super) async fn assert_work_continues(
     client.close().await;
 }
 
-async fn lose_all_data(live: &mut Live) {
+/// Restarts all nodes with empty directories, so that they wait for `palisade init`.
+fn restart_empty(live: &mut Live) {
     live.cluster.kill_all();
     for node in 0..live.cluster.nodes().len() {
         fs::remove_dir_all(live.cluster.data_directory(node)).unwrap();
+        live.cluster.start_node(node).unwrap();
     }
-    live.cluster.start_all().unwrap();
-    live.ready().await;
+}
+
+async fn lose_all_data(live: &mut Live) {
+    restart_empty(live);
+    live.init().await;
 }
 
 /// Returns whether a node accepts an access token.
@@ -116,7 +109,7 @@ async fn is_accepted(live: &Live, node: usize, access_token: &str) -> bool {
 
 #[tokio::test]
 async fn restore_after_a_total_loss_brings_back_all_items() {
-    let (mut live, _, worker) = start_with_worker(3, &[UPGRADE_AT_ONCE]).await;
+    let (mut live, _, worker) = start_with_worker(3, &[]).await;
     let settings = configure(&live).await;
     // Each checkpoint has the maximum size of 4 KiB, so the backup needs several pages, and the restore several requests.
     let text = "\"ü\n".repeat(1_024);
@@ -130,7 +123,7 @@ async fn restore_after_a_total_loss_brings_back_all_items() {
     assert!(!is_accepted(&live, 0, &worker).await);
     // A backup of the new, empty cluster must not overwrite the only copy of the old data.
     assert_fails(&live, "backup b.jsonl", 2, "move it away").await;
-    run(&live, "restore b.jsonl").await;
+    assert_eq!(run(&live, "restore b.jsonl").await["access_restored"], json!(["orders-worker"]));
     for node in 0..3 {
         assert!(is_accepted(&live, node, &worker).await);
     }
@@ -139,7 +132,7 @@ async fn restore_after_a_total_loss_brings_back_all_items() {
     assert_eq!(unchanged.sum::<Option<u64>>(), Some(53), "{again}");
     run(&live, "backup after.jsonl").await;
     assert!(items(&live, "after.jsonl") == items(&live, "b.jsonl"));
-    assert_eq!(read_settings(&live).await, settings);
+    assert_eq!(run(&live, "admin settings").await, settings);
     assert_work_continues(&live, &worker, &text, saved["header"]["last_token"].as_u64().unwrap()).await;
     let is_audited = async || live.cluster.log(0).find(r#""item":"the settings""#);
     eventually("the audit log names restored items", is_audited).await;
@@ -214,7 +207,7 @@ fn with_checksum(text: &str) -> String {
 #[tokio::test]
 async fn unusable_file_is_refused_before_any_change() {
     let (mut live, ..) = start_with_worker(1, &[]).await;
-    let (defaults, settings) = (read_settings(&live).await, configure(&live).await);
+    let (defaults, settings) = (run(&live, "admin settings").await, configure(&live).await);
     let saved = run(&live, "backup good.jsonl").await;
     let (good, cluster) = (read(&live, "good.jsonl"), saved["header"]["cluster_id"].as_str().unwrap());
     lose_all_data(&mut live).await;
@@ -232,12 +225,100 @@ async fn unusable_file_is_refused_before_any_change() {
         write(&text);
         assert_fails(&live, "restore good.jsonl b.jsonl", code, message).await;
     }
-    assert_eq!(read_settings(&live).await, defaults);
+    assert_eq!(run(&live, "admin settings").await, defaults);
     // The file now has the last of these cases, a backup with another cluster ID. `--yes` allows that.
     run(&live, "restore --yes b.jsonl").await;
-    assert_eq!(read_settings(&live).await, settings);
+    assert_eq!(run(&live, "admin settings").await, settings);
     write(&with_checksum(&good.replace("orders-worker", "root")));
     assert_fails(&live, "restore b.jsonl", 1, "could not restore the principal root").await;
+}
+
+/// Invokes the job `job` with a key, and returns whether it has run.
+async fn runs(live: &Live, key: &str) -> bool {
+    let mut command = live.palisade();
+    command.args(["lock", "job", "--once", key, "--", "echo", "ran"]);
+    output_of(command, 0).await.0 == "ran\n"
+}
+
+#[tokio::test]
+async fn job_keys_of_all_incarnations_are_merged() {
+    let mut live = Live::start(1).await;
+    for key in ["2027-01", "2027-02"] {
+        assert!(runs(&live, key).await);
+        run(&live, &format!("backup {key}.jsonl")).await;
+        lose_all_data(&mut live).await;
+    }
+    assert!(runs(&live, "2027-03").await);
+    run(&live, "restore 2027-01.jsonl 2027-02.jsonl").await;
+    for key in ["2027-01", "2027-02", "2027-03"] {
+        assert!(!runs(&live, key).await, "{key}");
+    }
+}
+
+#[tokio::test]
+async fn init_serves_nobody_until_the_restore_is_whole() {
+    let (mut live, _, worker) = start_with_worker(1, &[]).await;
+    save_checkpoints(live.context(&worker), 1, "row 7").await;
+    let saved = run(&live, "backup good.jsonl").await;
+    let (good, cluster) = (read(&live, "good.jsonl"), saved["header"]["cluster_id"].as_str().unwrap());
+    let directory = live.cluster.directory().to_owned();
+    let write = |file: &str, text: &str| fs::write(directory.join(file), with_checksum(text)).unwrap();
+    write("foreign.jsonl", &good.replace(cluster, &"0".repeat(32)));
+    write("refused.jsonl", &good.replace("orders-worker", "root"));
+    restart_empty(&mut live);
+
+    assert_fails(&live, "init --restore good.jsonl missing.jsonl", 2, "could not read").await;
+    assert_eq!(eventually("the node responds", async || live.status(0).await).await.token_base, 0);
+    assert_fails(&live, "init --restore foreign.jsonl", 2, "--yes").await;
+    assert_fails(&live, "init --restore good.jsonl refused.jsonl", 1, "the cluster serves nobody").await;
+    live.cluster.kill_all();
+    live.cluster.start_node(0).unwrap();
+    assert_fails(&live, "init", 1, "could not create the cluster").await;
+    for token in [worker.clone(), live.root_token()] {
+        let mut lock = live.palisade_as(&live.context_file(&token));
+        lock.args(["--timeout", "1s", "lock", "orders/0", "--wait", "1s", "--", "echo", "ran"]);
+        let output = tokio::process::Command::from(lock).output().await.unwrap();
+        assert!(!output.status.success() && output.stdout.is_empty(), "{output:?}");
+    }
+
+    let resumed = run(&live, "init --restore good.jsonl").await;
+    assert_eq!(resumed["restore"]["access_restored"], json!(["orders-worker"]));
+    assert_work_continues(&live, &worker, "row 7", saved["header"]["last_token"].as_u64().unwrap()).await;
+    assert_fails(&live, "init --restore good.jsonl", 1, "already exists").await;
+}
+
+#[tokio::test]
+async fn access_token_that_cannot_work_fails_the_restore() {
+    let (mut live, ..) = start_with_worker(1, &[]).await;
+    run(&live, "backup good.jsonl").await;
+    let (good, key_id) = (read(&live, "good.jsonl"), live.cluster.key().key_ids()[0].to_string());
+    let file = live.cluster.directory().join("b.jsonl");
+    let write = |text: &str| fs::write(&file, with_checksum(text)).unwrap();
+    write(&good.replace(&key_id, "00000000"));
+    restart_empty(&mut live);
+    assert_fails(&live, "init --restore b.jsonl --allow-partial", 1, "belongs to another cluster key").await;
+    live.ready().await;
+
+    write(&good.replace("orders-worker", "newer").replace("\"generation\":", "\"generation\":1"));
+    assert_fails(&live, "restore b.jsonl", 1, "newer is locked out").await;
+}
+
+#[tokio::test]
+async fn marker_of_a_new_key_allows_one_init() {
+    let mut live = Live::prepare(1);
+    let marker = live.cluster.directory().join("marker");
+    for (arguments, code) in [("cluster.key --if-missing", 0), ("cluster.key", 2), ("other.key", 0)] {
+        assert!(!marker.exists());
+        output_of(as_root(&live, &format!("key new {arguments} --marker marker")), code).await;
+    }
+    live.cluster.start_node(0).unwrap();
+    assert_eq!(run(&live, "init --marker marker").await["created"], true);
+    assert!(!marker.exists());
+    fs::write(&marker, "").unwrap();
+    assert_eq!(run(&live, "init --marker marker").await["created"], false);
+    restart_empty(&mut live);
+    assert_eq!(run(&live, "init --marker marker").await["created"], false);
+    assert_eq!(run(&live, "init").await["created"], true);
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! `palisade key`: creates and rotates the cluster key.
 
+pub(super) mod marker;
 mod rotation;
 
 use std::io::{self, Write};
@@ -28,6 +29,9 @@ pub(crate) enum KeyCommand {
         /// Keep an existing file instead of failing
         #[arg(long, conflicts_with = "cluster_id")]
         if_missing: bool,
+        /// Also create this empty file with a new key, for `palisade init --marker`
+        #[arg(long, value_name = "FILE")]
+        marker: Option<PathBuf>,
     },
     /// Rotate a running cluster's key; run this three times, once per step
     Rotate {
@@ -54,14 +58,20 @@ pub(crate) async fn run(globals: &Globals, command: &KeyCommand) -> Result<Exit,
             ClusterKey::read(file)?;
             Ok(Exit::OK)
         }
-        KeyCommand::New { file, cluster_id, .. } => create(file, *cluster_id),
+        KeyCommand::New { file, cluster_id, marker, .. } => create(file, *cluster_id, marker.as_deref()),
         KeyCommand::Rotate { file, force: false } => rotation::rotate(globals, file).await,
         KeyCommand::Rotate { file, force: true } => rotation::force(globals, file),
         KeyCommand::Status { file } => rotation::status(globals, file).await,
     }
 }
 
-fn create(file: &Path, cluster_id: Option<ClusterId>) -> Result<Exit, Failure> {
+fn create(file: &Path, cluster_id: Option<ClusterId>, marker_file: Option<&Path>) -> Result<Exit, Failure> {
+    // The marker comes first, so that a crash can't leave a key without it. An existing key may have a cluster, and gets none.
+    if let Some(path) = marker_file
+        && (files::is_standard_stream(file) || file.symlink_metadata().is_err())
+    {
+        marker::create(path)?;
+    }
     let host = Host::system();
     let key =
         cluster_id.map_or_else(|| ClusterKey::generate(&host), |id| ClusterKey::generate_for(id, &host));

@@ -1,4 +1,4 @@
-//! Reads and restores the lines of a backup (`docs/operate/backup.md`). Both calls need the right `admin`.
+//! Reads and restores the lines of a backup (`docs/operate/backup.md`). All calls need the right `admin`.
 
 use palisade_proto::v1;
 
@@ -24,6 +24,15 @@ impl Client {
     ///
     /// See [`CallError`]. It is always safe to repeat the call.
     pub async fn restore(&self, lines: &[String]) -> Result<Vec<v1::RestoreResult>, CallError> {
-        Ok(call!(self, Restore, v1::RestoreRequest { lines: lines.to_vec() })?.results)
+        Ok(call!(self, Restore, v1::RestoreRequest { lines: lines.to_vec(), finishes: false })?.results)
+    }
+
+    /// Opens a cluster that [`Client::init`] has created for a restore, so that it starts to serve.
+    ///
+    /// # Errors
+    ///
+    /// See [`CallError`]. It is always safe to repeat the call.
+    pub async fn finish_restore(&self) -> Result<(), CallError> {
+        call!(self, Restore, v1::RestoreRequest { lines: Vec::new(), finishes: true }).map(drop)
     }
 }

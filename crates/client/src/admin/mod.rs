@@ -19,11 +19,22 @@ use palisade_core::token::Token;
 use palisade_proto::v1;
 
 use crate::client::Client;
+use crate::connection::connector::Node;
 use crate::connection::wire::call;
 use crate::driver::spec::millis;
 use crate::error::CallError;
 
 impl Client {
+    /// Asks the first node that responds to create the cluster, which needs no leader. Repeat the same request for as long as
+    /// the response has the state `Waiting`.
+    ///
+    /// # Errors
+    ///
+    /// `Unavailable` if no endpoint responds in time. `Refused` if TLS fails or the node denies the credential.
+    pub async fn init(&self, request: v1::InitRequest) -> Result<v1::InitResponse, CallError> {
+        self.unary(|mut node: Node| async move { node.init(request).await }).await
+    }
+
     /// Takes a slot of a lock away from the holder with this token. Shared holders have the same token, so they all lose it.
     /// Nobody can acquire the slot during the lock-delay that follows.
     ///

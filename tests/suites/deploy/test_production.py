@@ -10,7 +10,7 @@ import unittest
 import yaml
 from billing_job import CREATE_JOB, FENCE, INSTALL_JOB, RUN_JOB, WRITE_COMMAND
 from debian import debian_image
-from guide import CONNECT, PREVENT_BOOTSTRAP, blocks, copy, section, start_cluster, start_node
+from guide import CONNECT, blocks, copy, section, start_cluster, start_node
 from machine import Machine
 from support import Sandbox, docker, packages, retry
 
@@ -33,7 +33,13 @@ RESTART_ALERTMANAGER, TEST_ALERT = re.search(
 BACKUPS = ("docs/operate/backup.md", "Back up every day")
 (BACK_UP,) = blocks(*BACKUPS)
 SAVED_FILES = [*re.findall("`(/.*?)`", section(*BACKUPS).split("\nAdd ")[1]), "/opt/billing"]
-LOSE_DATA, START_EMPTY, RESTORE = blocks("docs/operate/lost-quorum.md", "Recover under systemd")
+RECOVERY = "docs/operate/lost-quorum.md"
+(STOP_NODE,) = blocks(RECOVERY, "1. Stop all nodes")
+(SAVE_DATA,) = blocks(RECOVERY, "2. Save the data")
+(START_EMPTY,) = blocks(RECOVERY, "4. Start all nodes with empty directories")
+(RESTORE,) = blocks(RECOVERY, "5. Restore")
+(CHECK_PRINCIPALS,) = blocks(RECOVERY, "6. Check the principals")
+(RESUME_BACKUPS,) = blocks(RECOVERY, "7. Resume backups and monitoring")
 
 
 def run_by_mistake(machine, block):
@@ -80,10 +86,10 @@ class Production(unittest.TestCase):
         self.create_job(machines)
         self.monitor(first)
         first.shell(BACK_UP)
-        self.restore_cluster(machines)
+        self.restore_cluster(machines, survivors=[])
 
         machines[:2] = self.replace(machines[:2])
-        self.restore_cluster(machines)
+        self.restore_cluster(machines, survivors=machines[2:])
         self.assert_cron_runs_each_job_once(machines)
         self.assert_failure_raises_an_alert(machines[0])
 
@@ -117,7 +123,7 @@ class Production(unittest.TestCase):
             machine.shell("base64 -d | tar -x --strip-components=1 opt/billing", input=saved)
             machine.shell(INSTALL)
             start_node(machine)
-            machine.shell(PREVENT_BOOTSTRAP + INSTALL_JOB)
+            machine.shell(INSTALL_JOB)
         first = machines[0]
         first.shell(CONNECT.splitlines()[0])
         first.shell(INSTALL_PROMETHEUS.splitlines()[0], timeout=900)
@@ -125,20 +131,24 @@ class Production(unittest.TestCase):
         first.shell(RESTART_ALERTMANAGER)
         return machines
 
-    def restore_cluster(self, machines):
-        for block in (LOSE_DATA, START_EMPTY):
-            for machine in machines:
-                machine.shell(block)
-        self.restore(machines[0])
+    def restore_cluster(self, machines, survivors):
         for machine in machines:
-            machine.shell(PREVENT_BOOTSTRAP)
+            machine.shell(STOP_NODE)
+        for machine in survivors:
+            machine.shell(SAVE_DATA)
+            copy("saved", machine, machines[:1])
+        for machine in machines:
+            machine.shell(START_EMPTY)
+        self.restore(machines[0])
 
     def restore(self, machine):
-        machine.shell("mv /var/backups/palisade.jsonl elsewhere")
+        machine.shell("mkdir -p saved; echo damaged > saved/palisade.jsonl")
+        run_by_mistake(machine, RESTORE + RESUME_BACKUPS)
+        machine.shell("cp /var/backups/palisade.jsonl saved/")
+        self.assertIn("billing", machine.shell(RESTORE))
         run_by_mistake(machine, RESTORE)
-        machine.shell("test ! -e /var/backups/palisade.jsonl; mv elsewhere /var/backups/palisade.jsonl")
-        machine.shell(RESTORE)
-        run_by_mistake(machine, RESTORE)
+        machine.shell(CHECK_PRINCIPALS)
+        machine.shell(RESUME_BACKUPS)
         machine.shell(RUN_JOB + "sh /etc/palisade/backup.sh")
         self.assertEqual({name for name, job in jobs(machine).items() if job["schedule"]}, {"backup", "billing"})
         self.assertEqual(invoices(machine), ["1", "2"], "the backup has the job's last run")

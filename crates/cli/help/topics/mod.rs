@@ -12,7 +12,8 @@ use crate::exit::failure::Failure;
 pub(crate) const FENCING: &str = include_str!("fencing.txt");
 pub(crate) const EXIT_CODES: &str = include_str!("exit-codes.txt");
 pub(crate) const ENVIRONMENT: &str = include_str!("environment.txt");
-pub(crate) const LOST_QUORUM: &str = include_str!("lost-quorum.txt");
+/// This is the manual's page itself, so that the two can't disagree. `.dockerignore` must let it into the image's build.
+pub(crate) const LOST_QUORUM: &str = include_str!("../../../../docs/operate/lost-quorum.md");
 
 /// Prints a page for a command such as `palisade fencing`. Clap itself prints it for `palisade help fencing`.
 pub(crate) fn show(page: &str) -> Result<Exit, Failure> {

@@ -13,7 +13,8 @@ use tokio::net::TcpListener;
 use super::palisade;
 
 /// Commands that this test leaves out. They print no JSON, need more than a cluster, or have their own tests.
-const LEFT_OUT: [&str; 18] = [
+const LEFT_OUT: [&str; 19] = [
+    "init",
     "fence",
     "doctor",
     "access",

@@ -155,7 +155,7 @@ impl Findings<'_> {
         if !cluster.serving {
             return;
         }
-        let next = crate::commands::status::last_position(cluster) + 2;
+        let next = crate::commands::status::last_position(&cluster) + 2;
         for (_, lock, mark) in
             marks.iter().filter(|(cluster, _, mark)| cluster == id && mark.cast_unsigned() > next)
         {

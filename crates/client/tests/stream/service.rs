@@ -105,6 +105,7 @@ service! {
     check(CheckRequest) -> CheckResponse,
     get_floor(GetFloorRequest) -> GetFloorResponse,
     get_keys(GetKeysRequest) -> GetKeysResponse,
+    init(InitRequest) -> InitResponse,
     get_status(GetStatusRequest) -> GetStatusResponse,
     confirm_floor(ConfirmFloorRequest) -> ConfirmFloorResponse,
     report_rejections(ReportRejectionsRequest) -> ReportRejectionsResponse,

@@ -218,6 +218,8 @@ pub enum BadArgument {
     DropsCheckpoints,
     /// A job can't be restored before its checkpoint, or below cluster version 7.
     JobWithoutRecord,
+    /// The backup has a later version of the item than the cluster, from entries that the cluster doesn't have.
+    ErasedVersion,
 }
 
 /// The limit that was reached.

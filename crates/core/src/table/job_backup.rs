@@ -126,7 +126,8 @@ impl LockTable {
     fn can_merge(&self, lock: &LockName, item: &BackupItem) -> bool {
         // The job has been in that state in this incarnation, so whatever it lacks now was deleted or has expired.
         let is_own_past = item.changed > self.header.token_base.get()
-            && item.changed < self.last_change(&item.name()).number;
+            && item.changed < self.last_change(&item.name()).number
+            && !self.was_skipped(item.changed);
         self.header.version >= ClusterVersion::HAS_EPOCHS && !is_own_past && !self.has_plain_list(lock)
     }
 

@@ -79,6 +79,7 @@ use self::backup::Changes;
 use self::remembered::EndedSessions;
 use self::sharded::Sharded;
 use self::slot_memories::SlotMemories;
+use self::start_epoch::Skipped;
 use crate::access::Account;
 use crate::command::{ClusterVersion, Command, Envelope, Member};
 use crate::event::Event;
@@ -128,9 +129,8 @@ pub struct LockTable {
     runs: Arc<Runs>,
     #[serde(skip)]
     jobs: Arc<Jobs>,
-    /// The difference between the table's index of an entry and Raft's (`start_epoch.rs`).
     #[serde(skip)]
-    skipped: u64,
+    skipped: Skipped,
     /// True between the commands `BootstrapClosed` and `FinishRestore`.
     #[serde(skip)]
     is_closed: bool,
@@ -268,7 +268,7 @@ impl LockTable {
             reports: Arc::default(),
             runs: Arc::default(),
             jobs: Arc::default(),
-            skipped: 0,
+            skipped: Skipped::default(),
             is_closed: false,
         };
         table.use_version(ClusterVersion::CURRENT);

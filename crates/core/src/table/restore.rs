@@ -44,7 +44,14 @@ impl LockTable {
             return Ok(RestoreResult::Unchanged);
         }
         if stored > changed {
-            return self.merge_into_job(item, ctx.at.wall);
+            return match self.merge_into_job(item, ctx.at.wall)? {
+                RestoreResult::NewerKept
+                    if stored.number < item.changed && self.was_skipped(item.changed) =>
+                {
+                    Err(Refusal::BadArgument(BadArgument::ErasedVersion))
+                }
+                result => Ok(result),
+            };
         }
         // The table remembers only the last `REMOVALS_MAX` removals of principals and rules. If it has forgotten a
         // removal since the bootstrap, an unknown item may be the one that an admin removed. Restoring that item would

@@ -59,7 +59,7 @@ impl Serialize for LockTable {
             parts.serialize_element(&job_parts(&self.jobs, Jobs::timeline))?;
         }
         if self.has_epochs() {
-            parts.serialize_element(&(self.skipped, self.is_closed))?;
+            parts.serialize_element(&(&self.skipped, self.is_closed))?;
         }
         parts.end()
     }

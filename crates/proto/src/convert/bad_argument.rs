@@ -52,6 +52,12 @@ pub(super) fn bad_argument(what: BadArgument) -> v1::Error {
         BadArgument::JobWithoutRecord => {
             (0, "the checkpoint with the job's last keys must be restored first".into())
         }
+        BadArgument::ErasedVersion => (
+            0,
+            "this cluster has an older version, but may have changed it since its disks were rolled back; set the item again, or \
+             create a new cluster with `palisade init --restore`"
+                .into(),
+        ),
         BadArgument::DropsCheckpoints => (
             0,
             "the limits in the backup are too low for the checkpoints that this cluster has saved; \

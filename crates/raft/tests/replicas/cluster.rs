@@ -86,7 +86,7 @@ async fn a_leader_without_quorum_is_not_confirmed() {
     let mut nodes = start_three_nodes(config).await;
     let leader_at = leader(&nodes).await;
     let index = nodes[leader_at].replica().confirm_leadership(TIMEOUT).await.expect("the node leads");
-    assert!(nodes[leader_at].replica().status().applied >= index);
+    assert!(nodes[leader_at].replica().read(|table| table.header().applied) >= index);
     let follower = (leader_at + 1) % 3;
     let refused = nodes[follower].replica().confirm_leadership(TIMEOUT).await;
     assert_eq!(refused, Err(ConfirmError::NotLeader { leader: Some(nodes[leader_at].id) }));

@@ -3,7 +3,7 @@
 //! In this file, an *index* or a *position* is the lock table's index of an entry plus the token base.
 
 use std::collections::VecDeque;
-use std::ops::{Deref, Range};
+use std::ops::Deref;
 use std::sync::Arc;
 
 use palisade_core::floors::SlotFloor;
@@ -14,8 +14,6 @@ use palisade_proto::convert::watch::LockEvent;
 /// Maximum number of events of one entry. An entry can have more, for example if it ends a session with very many locks. They
 /// wouldn't fit into one message, so the event log is cleared, and the watches send a snapshot of their locks instead.
 const ENTRY_EVENTS_MAX: usize = 16_384;
-/// Maximum number of remembered epochs. A watch can't continue from before the oldest one.
-const EPOCHS_MAX: usize = 1_024;
 
 /// The lock events of one log entry.
 #[derive(Clone, Debug)]
@@ -73,22 +71,11 @@ pub(super) struct EventLog {
     complete_after: u64,
     /// The index of the last applied entry, even if it had no events.
     applied: u64,
-    /// The positions that each epoch has skipped. A watcher can only have such a position from entries that a rollback of the
-    /// disks has erased.
-    skipped: VecDeque<Range<u64>>,
 }
 
 impl EventLog {
     pub(super) fn new(max: usize) -> Self {
-        Self {
-            max,
-            incarnation: None,
-            entries: VecDeque::new(),
-            events: 0,
-            complete_after: 0,
-            applied: 0,
-            skipped: VecDeque::new(),
-        }
+        Self { max, incarnation: None, entries: VecDeque::new(), events: 0, complete_after: 0, applied: 0 }
     }
 
     /// Takes the incarnation of the cluster from the table, after it was bootstrapped.
@@ -108,20 +95,6 @@ impl EventLog {
         self.events = 0;
         self.complete_after = index;
         self.applied = index;
-    }
-
-    /// Notes that the next entry starts an epoch at `index`.
-    pub(super) fn skip_to(&mut self, index: u64) {
-        self.skipped.push_back(self.applied + 1..index);
-        if self.skipped.len() > EPOCHS_MAX
-            && let Some(oldest) = self.skipped.pop_front()
-        {
-            self.complete_after = self.complete_after.max(oldest.end);
-        }
-    }
-
-    pub(super) fn was_skipped(&self, position: u64) -> bool {
-        self.skipped.iter().any(|range| range.contains(&position))
     }
 
     /// Adds the events and the changed token floors of an applied entry, and removes the oldest entries if there are too many
@@ -147,7 +120,7 @@ impl EventLog {
         while self.events > self.max {
             let Some(oldest) = self.entries.pop_front() else { return self.clear_through(index) };
             self.events -= oldest.events.len();
-            self.complete_after = self.complete_after.max(oldest.index);
+            self.complete_after = oldest.index;
         }
         self.entries.push_back(EntryEvents { index, wall, events: events.into(), slots: slots.into() });
     }
@@ -223,17 +196,6 @@ mod tests {
         log.append(2, WallTime(0), events(ENTRY_EVENTS_MAX + 1), Vec::new());
         log.append(3, WallTime(0), events(ENTRY_EVENTS_MAX), Vec::new());
         assert_eq!((indexes(&log, 1), indexes(&log, 2)), (Err(TooOld), Ok(vec![3])));
-    }
-
-    #[test]
-    fn an_epoch_skips_positions_but_no_events() {
-        let mut log = EventLog::new(100);
-        log.append(5, WallTime(0), events(1), Vec::new());
-        log.skip_to(900);
-        log.append(900, WallTime(0), Vec::new(), Vec::new());
-        log.append(901, WallTime(0), events(1), Vec::new());
-        assert_eq!([5, 6, 899, 900].map(|position| log.was_skipped(position)), [false, true, true, false]);
-        assert_eq!(indexes(&log, 4), Ok(vec![5, 901]));
     }
 
     #[test]

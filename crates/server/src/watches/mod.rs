@@ -91,8 +91,6 @@ impl Watches {
             let mut log = self.log.lock();
             if command.as_bootstrap().is_some() {
                 log.bootstrapped(table);
-            } else if matches!(command, Command::StartEpoch(_)) {
-                log.skip_to(index);
             }
             log.append(index, at.wall, events, slots);
         }

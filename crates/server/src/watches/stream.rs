@@ -173,7 +173,7 @@ impl<T: StreamFormat> Stream<T> {
         if self.watches.log.lock().after(after.index, 0).is_err() {
             return Ok(Some(NeedsSnapshot(Reason::TooOld)));
         }
-        if self.watches.log.lock().was_skipped(after.index) {
+        if self.state.replica.read(|table| table.was_skipped(after.index)) {
             return Ok(Some(NeedsSnapshot(Reason::Gap)));
         }
         self.position = after.index;

@@ -96,3 +96,19 @@ fn a_record_without_room_for_the_keys_is_refused() {
     new.change_limits(|limits| limits.checkpoint_bytes_max = 100);
     assert!(matches!(new.restore(&saved)[0], Refused(_)));
 }
+
+#[test]
+fn a_backup_from_before_a_rollback_is_merged_or_refused() {
+    let [mut lost, mut restored] = [(); 2].map(|()| incarnation(1));
+    for test in [&mut lost, &mut restored] {
+        test.save("cursor", "old");
+    }
+    lost.save("cursor", "new");
+    let saved = forty_days(&mut lost);
+    restored.skip(10_000);
+    once(&mut restored, "2027-40");
+    restored.restore(&saved);
+    assert_eq!(backfill(&mut restored, "2027-#", 0..41), 0);
+    let cursor = lost.table.backup_item(ItemName::Checkpoint(lock("cursor"), Slot(0)));
+    assert!(matches!(restored.restore(&[cursor])[..], [Refused(_)]));
+}

@@ -28,6 +28,8 @@ fn positions_jump_to_the_time_and_never_back() {
     let positions = [5_000_000, 5_000_000, 0, 7_000_000].map(|time| start(&mut table, time));
     assert_eq!(positions, [5_000_000, 5_000_001, 5_000_002, 7_000_000]);
     assert_eq!(table.header().token_base.get(), BASE);
+    let skipped = [5_000_002, 5_000_003, 6_999_999, 7_000_000].map(|position| table.was_skipped(position));
+    assert_eq!(skipped, [false, true, true, false]);
 }
 
 #[test]

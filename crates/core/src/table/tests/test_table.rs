@@ -16,12 +16,13 @@ use crate::access::Caller;
 use crate::command::{
     Acquire, AcquirePart, Bootstrap, Cancel, CloseSession, ClusterVersion, Command, EndLockDelay, EndWait,
     Envelope, ExpireSessions, Expiry, HoldOptions, LeaderReady, LockDelay, Member, OpenSession, Release,
-    ReportProgress, Tick, Wait,
+    ReportProgress, StartEpoch, Tick, Wait,
 };
 use crate::event::{Event, SessionEvent};
 use crate::ids::{
     AcquisitionId, ClientName, ClusterId, ClusterName, Incarnation, KeyHash, LockName, LogIndex, Millis,
-    NodeId, NodeName, Principal, RequestNumber, ResourceName, SessionId, Slot, TaskName, Term, WallTime,
+    NodeId, NodeName, Principal, RaftIndex, RequestNumber, ResourceName, SessionId, Slot, TaskName, Term,
+    WallTime,
 };
 use crate::limits::Limits;
 use crate::mode::Mode;
@@ -198,6 +199,17 @@ impl TestTable {
             keys: 0,
             search_aborted: false,
         }
+    }
+
+    /// Skips this many positions, as a new leader does.
+    pub(crate) fn skip(&mut self, count: u64) {
+        let time = WallTime(self.table.header().token_base.get() + self.index + count);
+        let (command, index) =
+            (Command::StartEpoch(StartEpoch { time }), RaftIndex(self.table.raft_index().0 + 1));
+        let envelope = Envelope { wall: WallTime(0), node: NodeId(1), command, caller: None };
+        self.table.apply_entry(index, &envelope);
+        self.replica.apply_entry(index, &envelope);
+        self.index += count;
     }
 
     /// Applies a command as the next log entry.

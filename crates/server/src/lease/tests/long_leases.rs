@@ -48,23 +48,23 @@ fn a_tick_is_logged_each_minute_and_counts_once() {
     let mut leader = Leader::ready();
     let epoch = leader.table.header().applied;
     leader.advance(TICK - MILLISECOND);
-    assert_eq!(leader.clock.due(leader.now), []);
+    assert_eq!(leader.clock.due(leader.now, &leader.table), []);
     leader.advance(MILLISECOND);
     let first = Command::Tick(Tick { epoch, previous: None });
-    assert_eq!(leader.clock.due(leader.now), std::slice::from_ref(&first));
-    assert_eq!(leader.clock.due(leader.now), [], "the tick is pending");
+    assert_eq!(leader.clock.due(leader.now, &leader.table), std::slice::from_ref(&first));
+    assert_eq!(leader.clock.due(leader.now, &leader.table), [], "the tick is pending");
     leader.clock.failed(leader.now, &first);
     leader.advance(Duration::from_millis(50));
-    assert_eq!(leader.clock.due(leader.now), std::slice::from_ref(&first));
+    assert_eq!(leader.clock.due(leader.now, &leader.table), std::slice::from_ref(&first));
     leader.apply(first.clone());
     let previous = Some(leader.table.header().applied);
     leader.clock.committed(leader.now, &first);
     leader.apply(first);
     assert_eq!(leader.table.ticks().count, 1, "a repeated tick counts once");
     leader.advance(TICK - MILLISECOND);
-    assert_eq!(leader.clock.due(leader.now), []);
+    assert_eq!(leader.clock.due(leader.now, &leader.table), []);
     leader.advance(MILLISECOND);
-    assert_eq!(leader.clock.due(leader.now), [Command::Tick(Tick { epoch, previous })]);
+    assert_eq!(leader.clock.due(leader.now, &leader.table), [Command::Tick(Tick { epoch, previous })]);
 }
 
 #[test]
@@ -75,12 +75,12 @@ fn a_new_leader_starts_a_new_minute() {
     leader.lead(2);
     let epoch = leader.table.header().lease.expect("a leader").epoch;
     leader.advance(TICK - MILLISECOND);
-    assert_eq!(leader.clock.due(leader.now), []);
+    assert_eq!(leader.clock.due(leader.now, &leader.table), []);
     leader.advance(MILLISECOND);
-    assert_eq!(leader.clock.due(leader.now), [Command::Tick(Tick { epoch, previous: None })]);
+    assert_eq!(leader.clock.due(leader.now, &leader.table), [Command::Tick(Tick { epoch, previous: None })]);
     leader.clock.follow();
     leader.advance(HOUR);
-    assert_eq!(leader.clock.due(leader.now), []);
+    assert_eq!(leader.clock.due(leader.now, &leader.table), []);
 }
 
 #[test]

@@ -81,7 +81,8 @@ fn wrapping_problems(command: &Command) -> Vec<String> {
 fn example_problems(path: &str) -> Vec<String> {
     let mut problems = Vec::new();
     for (index, example) in examples::of(path).iter().enumerate() {
-        let words = call(example);
+        // A shell would replace a command substitution.
+        let words = call(&example.replace("$(", "("));
         if index == 0 && !words[1..].join(" ").starts_with(path) {
             problems.push(format!("the first example is for another command: {example}"));
         }

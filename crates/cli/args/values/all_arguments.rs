@@ -75,7 +75,7 @@ fn every_variable_of_a_flag_accepts_all_spellings() {
 
 #[test]
 fn every_path_can_have_inner_spaces_and_punctuation() {
-    let paths = ["/mnt/my disk #2/data", "/home/o'brien/a#b", "./~", "./\"old\"", "/srv/c$/a~", "données"];
+    let paths = ["/mnt/my disk #2/data", "/srv/o'brien/a#b", "./~", "./\"old\"", "/srv/c$/a~", "données"];
     check(has_type::<PathBuf>, &paths, 15);
 }
 

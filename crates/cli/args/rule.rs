@@ -15,8 +15,8 @@ use clap::{Arg, ArgMatches, Command};
 use palisade_core::ids::{ClusterName, NodeName, is_invisible};
 use palisade_host::tls::has_private_key;
 
-/// The options that take any text: commands, requests, job keys, lock names, SQL names and connection strings.
-pub(super) const FREE_TEXT: &str = "accept after body claim command delete fence-also fence-command header lock metadata once \
+/// The options that take any text: commands, requests, job keys, lock and client names, SQL names and connection strings.
+pub(super) const FREE_TEXT: &str = "accept after body claim client-name command delete fence-also fence-command header lock metadata once \
                                     other-lock prefix read rejected-output restart role schedule value verify when write";
 const QUOTES: [char; 7] = ['"', '\'', '`', '“', '”', '‘', '’'];
 

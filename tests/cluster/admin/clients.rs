@@ -129,15 +129,17 @@ async fn two_old_nodes_with_a_quorum_cannot_win_clients_back() {
     live.cluster.start_all().unwrap();
     live.init().await;
     let new_token = next_token(&client).await;
+    let new_base = live.status(0).await.unwrap().token_base;
     watch_until(&mut watch, new_token).await;
     lock_and_check(&live, &context).await;
 
     // Two nodes start with their old disks, and form a majority of the old incarnation. No running node knows the new
-    // incarnation, so they grant locks to a new client, with lower tokens. Clients that have seen the new incarnation must
+    // incarnation, so they grant locks to a new client. Clients that have seen the new incarnation must
     // refuse to use them.
     exchange_disks(&mut live);
     (0..2).for_each(|node| live.cluster.start_node(node).unwrap());
-    assert!(next_token(&live.client(TTL)).await < new_token);
+    next_token(&live.client(TTL)).await;
+    assert!(live.status(0).await.unwrap().token_base < new_base);
     watch.move_on();
     let floors = client.watch_floors_of(name("x"));
     let (session, update, floor, command) = tokio::join!(

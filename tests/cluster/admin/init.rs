@@ -81,7 +81,7 @@ async fn a_late_and_pausing_member_only_delays_init() {
     start_nodes(&mut live, &[0, 1]);
     let mut init =
         tokio::process::Command::from(live.palisade()).arg("init").kill_on_drop(true).spawn().unwrap();
-    wait_for_output(&live, "status", 1, &["palisade init"]).await;
+    wait_for_output(&live, "status", 1, &["waiting for all initial members"]).await;
     assert!(!grants(&live, 0).await && init.try_wait().unwrap().is_none());
 
     start_nodes(&mut live, &[2]);

@@ -161,7 +161,7 @@ async fn nodes_that_have_each_created_a_cluster_say_so() {
     }
     for node in [0, 1] {
         eventually("the node warns", async || {
-            live.cluster.log(node).contains("belong to a separate cluster").then_some(())
+            live.cluster.log(node).contains("a separate cluster runs at").then_some(())
         })
         .await;
     }

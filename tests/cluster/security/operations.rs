@@ -169,6 +169,7 @@ async fn check_node_operations(matrix: &mut Matrix) {
     matrix.check::<v1::GetKeysRequest>("GetKeys", None, PUBLIC, json!({})).await;
     matrix.check::<v1::GetStatusRequest>("GetStatus", None, ANY, json!({ "local": true })).await;
     matrix.check::<v1::MeRequest>("Me", None, ANY, lock.clone()).await;
+    matrix.check::<v1::InitRequest>("Init", None, ADMIN, json!({ "request_id": 7 })).await;
     matrix.check::<()>("Stream", None, ANY, Value::Null).await;
     for watched in [lock, prefix] {
         matrix.check::<v1::WatchRequest>("Watch", None, OBSERVE, watched.clone()).await;

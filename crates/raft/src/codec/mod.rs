@@ -198,7 +198,7 @@ mod tests {
         assert_eq!(error, DecodeError::Newer { item: "a vote", found: VERSION + 1 });
         assert_eq!(
             error.to_string(),
-            "a vote has format version 8, but this binary supports only versions up to 7; start a newer one"
+            "a vote has format version 9, but this binary supports only versions up to 8; start a newer one"
         );
     }
 

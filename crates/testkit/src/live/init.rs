@@ -3,7 +3,7 @@
 use palisade_proto::v1::lock_service_client::LockServiceClient;
 use palisade_proto::v1::{self, init_response::State};
 
-use super::unary::is_transient;
+use super::unary::{is_transient, status_name};
 use super::{Live, eventually, root_channel, soon};
 use crate::cluster::ProcessCluster;
 
@@ -13,7 +13,7 @@ pub async fn init(cluster: &ProcessCluster, node: usize) {
     eventually("the cluster is created", async || {
         let request = v1::InitRequest { request_id: 1, restores: false, last_token: 0 };
         let response = match soon("the node responds", client.init(request)).await {
-            Err(status) if is_transient(&status) => return None,
+            Err(status) if is_transient(&status) || status_name(&status) == "RATE_LIMITED" => return None,
             result => result.unwrap().into_inner(),
         };
         match response.state() {

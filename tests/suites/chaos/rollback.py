@@ -27,13 +27,13 @@ class Issued:
     def more(self) -> dict[str, Any]:
         """Returns a grant, which has been released."""
         key, name = secrets.token_hex(16), secrets.token_hex(4)
-        grant: dict[str, Any] = self._nodes.call("lock", key=key, lock=name)
-        session = self._nodes.lock(name)["holders"][0]["session"]
+        grant: dict[str, Any] = self._nodes.call("lock", key=key, lock=name) | {"lock": name}
+        session = self._nodes.lock(name)["slots"][0]["held"]["holders"][0]["session"]
         self._nodes.call("unlock", key=key)
         assert self.highest < session < grant["token"], f"session {session} and token {grant['token']} follow {self.highest}"
         assert grant["token"] < (time.time() + 24 * HOUR) * 1e6, f"the token {grant['token']} is more than a day ahead"
         self.highest = grant["token"]
-        token = self._nodes.call("renew_principal", name="team", request_id=secrets.randbits(50) + 1)["access_token"]
+        token = self._nodes.call("renew_principal", principal="team", request_id=secrets.randbits(50) + 1)["access_token"]
         assert token not in self.access_tokens, "an access token was issued twice"
         self.access_tokens.append(token)
         return grant

@@ -40,7 +40,7 @@ fn run(cluster: &ProcessCluster, years: i32, line: &str) -> String {
 
 /// Writes `all.json`, the context of root with all nodes.
 fn write_context(cluster: &ProcessCluster) {
-    cluster.root_context().write(&cluster.directory().join("all.json")).unwrap();
+    cluster.root_context().write(cluster.directory().join("all.json")).unwrap();
 }
 
 /// Returns the year in the last line of a node's log.

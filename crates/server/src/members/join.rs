@@ -99,7 +99,8 @@ async fn run(state: &NodeState) -> Result<Infallible, JoinError> {
         let surveyed = Instant::now();
         separation::check(state, &survey);
         // After a rollback of most disks, the restored nodes could elect each other, and so discard what another one still has.
-        let is_outdated = survey.leader().is_none() && survey.committed() > replica.log_end().0;
+        let is_outdated =
+            survey.leader().is_none() && survey.committed(&replica.membership()) > replica.log_end().0;
         if is_outdated {
             replica.only_vote()
         } else {

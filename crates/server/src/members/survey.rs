@@ -95,9 +95,10 @@ impl Survey {
         leaders.max_by_key(|(_, node)| node.term)
     }
 
-    /// Returns the last entry that any of the nodes knows to be committed.
-    pub(super) fn committed(&self) -> u64 {
-        self.responses.values().map(|node| node.committed).max().unwrap_or_default()
+    /// Returns the last entry that any of the voters knows to be committed.
+    pub(super) fn committed(&self, members: &Members) -> u64 {
+        let voters = self.responses.values().filter(|node| members.voters.contains(&NodeId(node.node_id)));
+        voters.map(|node| node.committed).max().unwrap_or_default()
     }
 
     /// Returns the errors as text. Addresses with the same mismatch share one explanation.

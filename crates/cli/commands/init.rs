@@ -89,7 +89,10 @@ async fn create_from_backups(globals: &Globals, arguments: &InitArgs) -> Result<
     }
     let client = client(globals)?;
     let outcome = backups.restore(&client, arguments.yes).await.inspect_err(|_| {
-        say!("palisade: the cluster serves nobody until `palisade init --restore` succeeds");
+        say!(
+            "palisade: the cluster serves nobody until `palisade init --restore` succeeds; to start over, for example with \
+             another cluster key, empty all data directories"
+        );
     })?;
     let opens = outcome.is_whole() || arguments.allow_partial;
     if opens {
@@ -106,7 +109,8 @@ async fn create_from_backups(globals: &Globals, arguments: &InitArgs) -> Result<
     let consequence = match opens {
         true => "the cluster serves without the items above",
         false => {
-            "the cluster serves nobody; fix the causes above and run this command again, or add --allow-partial"
+            "the cluster serves nobody; fix the causes above and run this command again, or add --allow-partial. Another cluster \
+             key needs empty data directories"
         }
     };
     Err(Failure::new(Exit::NO, anyhow!("the restore is incomplete, so {consequence}")))

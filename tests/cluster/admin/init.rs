@@ -35,7 +35,9 @@ async fn empty_disks_grant_nothing_until_root_runs_init() {
     assert_eq!(refused.status, 401, "{refused:?}");
     let health = live.http(0).get("/health").await.unwrap();
     assert!(health.status == 503 && health.body.contains("palisade init"), "{health:?}");
-    assert!(!grants(&live, 0).await);
+    let refused =
+        live.http(0).post("/v1/lock", &json!({ "key": new_key(), "lock": "orders" })).await.unwrap();
+    assert!(refused.status == 503 && refused.body.contains("palisade init"), "{refused:?}");
 
     let (code, text) = run(&live, "init").await;
     assert_eq!(code, 0, "{text}");

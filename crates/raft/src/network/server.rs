@@ -30,7 +30,8 @@ use crate::types::{AppendRequest, LogId, Snapshot, Types, Vote};
 /// Maximum size of a snapshot in bytes.
 const SNAPSHOT_BYTES_MAX: u64 = 8 << 30;
 const ROLLED_BACK: &str = "the leader lacks entries that this node has committed, so the other nodes were restored from older \
-    disks; move this node's data directory away and start it again, so that it joins as a new node";
+    disks; stop this node, save what only it has with `palisade backup --data-dir` and load that with `palisade restore`, and then \
+    start it with an empty data directory";
 
 type RpcResult<T> = Result<Response<T>, Status>;
 

@@ -25,7 +25,8 @@ pub enum JoinError {
     OtherNode { peer: String, address: String, found: String },
     #[error(
         "the data directory is an old copy: its log ends at entry {end}, but this node has acknowledged entry {confirmed}. \
-         Move the directory away and start the node with --join; it then joins as a new node"
+         Move the directory away and start the node with --join; it then joins as a new node. If most nodes were restored from \
+         copies, stop all nodes instead, and start them together"
     )]
     OldDisk { end: u64, confirmed: u64 },
     #[error(

@@ -19,8 +19,8 @@ use super::survey::Survey;
 use crate::error;
 use crate::node_state::NodeState;
 
-/// A request lapses this long after the admin's last call.
-const REQUEST_LIFETIME: Duration = Duration::from_secs(3);
+/// A request lapses this long after the admin's last call, so that an aborted command doesn't create a cluster later.
+const REQUEST_LIFETIME: Duration = Duration::from_millis(400);
 /// The first leader asks the members this often, until all have responded and one has a request.
 const SURVEY_RETRY: Duration = Duration::from_millis(200);
 
@@ -72,7 +72,7 @@ fn ask_for_cluster(state: &NodeState, request: &InitRequest) -> (State, String) 
         );
     }
     let wish = InitWish { request_id: request.request_id, restores: request.restores };
-    state.replica.announce_init(wish, state.replica.stretch(REQUEST_LIFETIME));
+    state.replica.announce_init(wish, REQUEST_LIFETIME);
     let wait =
         obstacle.map_or_else(|| "waiting for all initial members".to_owned(), |obstacle| obstacle.wait);
     (State::Waiting, format!("{name} is {wait}"))

@@ -4,7 +4,7 @@ use palisade_core::ids::NodeId;
 use palisade_host::dns::{self, Trouble};
 use palisade_proto::v1;
 
-use super::NodeState;
+use super::{NodeState, standstill};
 use crate::error;
 
 /// Returns the ID and the peer address of each other member.
@@ -25,6 +25,12 @@ pub(crate) fn describe(state: &NodeState) -> Option<String> {
 
 /// Returns the error for a request that this node can't pass to a leader. If DNS is the cause, the cluster may well have one.
 pub(crate) fn no_leader_error(state: &NodeState) -> v1::Error {
+    if let Some(reason) = standstill::reason(state) {
+        return v1::Error {
+            message: format!("this node {reason} (nothing has changed)"),
+            ..error::no_quorum()
+        };
+    }
     let Some((_, trouble)) = troubles(state).find(|(_, trouble)| !trouble.has_addresses) else {
         return error::no_quorum();
     };

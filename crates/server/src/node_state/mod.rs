@@ -8,6 +8,7 @@ pub(crate) mod dns;
 pub(crate) mod keyring;
 pub(crate) mod member_progress;
 mod serving;
+pub(crate) mod standstill;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};

@@ -4,7 +4,6 @@
 //! problems that `palisade doctor` reports.
 
 pub(crate) mod links;
-mod standstill;
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -24,7 +23,7 @@ use crate::monitoring::health::{
     Member, Survey, WAITS_FOR_DISK, WAITS_FOR_ROOM, WITHOUT_QUORUM, keys, limits, timing,
 };
 use crate::monitoring::vitals::Links;
-use crate::node_state::{NodeState, dns};
+use crate::node_state::{NodeState, dns, standstill};
 use crate::stream::Router;
 
 /// A peer that doesn't respond within this time counts as unreachable.

@@ -3,16 +3,16 @@
 use palisade_core::table::LockTable;
 use palisade_proto::v1::init_response::State as InitState;
 
+use super::NodeState;
 use crate::monitoring::vitals::Obstacle;
-use crate::node_state::NodeState;
 
 const AWAITS_INIT: &str = "is waiting for `palisade init`; if a cluster existed here, it has lost its disks, so check the data \
     directories first";
 const AWAITS_RESTORE: &str = "is waiting for `palisade init --restore` to finish";
 const IS_SEPARATE: &str = "serves nobody, because nodes in its --members belong to a separate cluster";
 
-/// Returns the reason for the readiness check, which continues the sentence "this node …".
-pub(super) fn reason(state: &NodeState) -> Option<&'static str> {
+/// Returns the reason for clients and the readiness check, which continues the sentence "this node …".
+pub(crate) fn reason(state: &NodeState) -> Option<&'static str> {
     if state.vitals.separation.borrow().is_some() {
         return Some(IS_SEPARATE);
     }
@@ -24,7 +24,7 @@ pub(super) fn reason(state: &NodeState) -> Option<&'static str> {
 }
 
 /// Returns the reason for the status, if the node is a member of a cluster.
-pub(super) fn obstacle(state: &NodeState) -> Option<Obstacle> {
+pub(crate) fn obstacle(state: &NodeState) -> Option<Obstacle> {
     let (is_closed, is_created) =
         state.replica.read(|table| (table.is_closed(), table.header().identity.is_some()));
     if is_closed {

@@ -45,7 +45,7 @@ class Archive(unittest.TestCase):
         start_cluster(machines)
         # Each machine needs a context for the upgrade.
         for machine in others:
-            machine.shell(CONNECT)
+            machine.shell(CONNECT.splitlines()[0])
         others[-1].reboot()
         retry(lambda: others[-1].shell("systemctl is-enabled palisade; systemctl is-active palisade"))
         first.shell("palisade status --wait-ready --timeout 2m")

@@ -77,7 +77,7 @@ class DebianPackage(unittest.TestCase):
 
             machine.shell(CREATE_KEY + START_NODE.replace(",n2=n2.example.com:7171,n3=n3.example.com:7171", ""))
             machine.shell("palisade context new --key /etc/palisade/cluster.key --endpoints n1.example.com:7170")
-            retry(lambda: machine.shell("palisade lock nightly -- true"))
+            machine.shell("palisade init; palisade lock nightly -- true")
 
             invocation = "systemctl is-active palisade; systemctl show --property=InvocationID palisade"
             before = machine.shell(invocation)

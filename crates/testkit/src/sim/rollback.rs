@@ -18,22 +18,24 @@ const HOUR: i64 = 3_600;
 const TEN_YEARS: i64 = 10 * 365 * 24 * HOUR;
 const DAY_US: u64 = 24 * 3_600_000_000;
 
-/// Returns the number of restored disks, and how many seconds each clock is ahead, starting with the leader's.
-fn case(seed: u64) -> (usize, [i64; 3]) {
+/// Returns the number of restored disks, whether the leader's machine is lost, and how many seconds each clock is ahead, starting
+/// with the leader's.
+fn case(seed: u64) -> (usize, bool, [i64; 3]) {
     let cases: [_; ROLLBACK_CASES as usize] = [
-        (1, [0, 0, 0]),
-        (2, [0, 0, 0]),
-        (3, [0, 0, 0]),
-        (1, [0, TEN_YEARS, 0]),
-        (3, [TEN_YEARS, 0, 0]),
-        (3, [0, -HOUR, 0]),
-        (0, [-HOUR, -HOUR, -HOUR]),
+        (1, true, [0, 0, 0]),
+        (2, true, [0, 0, 0]),
+        (2, false, [0, 0, 0]),
+        (3, false, [0, 0, 0]),
+        (1, true, [0, TEN_YEARS, 0]),
+        (3, false, [TEN_YEARS, 0, 0]),
+        (3, false, [0, -HOUR, 0]),
+        (0, false, [-HOUR, -HOUR, -HOUR]),
     ];
     cases[(seed % ROLLBACK_CASES) as usize]
 }
 
 pub(super) async fn play(stage: Stage) -> Outcome {
-    let (restored, clocks) = case(stage.actor.world.scenario.seed);
+    let (restored, is_leader_lost, clocks) = case(stage.actor.world.scenario.seed);
     let first = stage.healthy().await?;
     let [leader, one, other] = [0, 1, 2].map(|role| (first + role) % 3);
     let mut numbers = Numbers { stage: &stage, highest: 0 };
@@ -51,12 +53,12 @@ pub(super) async fn play(stage: Stage) -> Outcome {
     images.iter().take(restored).for_each(|(node, image)| stage.nodes.disk(*node).restore(image));
     for (node, seconds) in [leader, one, other].into_iter().zip(clocks) {
         stage.nodes.set_wall_clock(node, seconds);
-        if restored != 1 || node != leader {
+        if !is_leader_lost || node != leader {
             stage.nodes.enqueue(node, MachineAction::HoldDown(None));
         }
     }
     numbers.issue().await?;
-    if restored != 1 {
+    if !is_leader_lost {
         for _ in 0..2 {
             stage.restart(stage.healthy().await?).await;
             numbers.issue().await?;

@@ -20,7 +20,7 @@ const DISTANT_CASE: u64 = 4;
 pub const DNS_CASES: u64 = 6;
 
 /// The number of cases of [`Scenario::rollback`].
-pub const ROLLBACK_CASES: u64 = 7;
+pub const ROLLBACK_CASES: u64 = 8;
 
 /// A fixed sequence of faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
